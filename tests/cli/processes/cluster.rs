@@ -45,6 +45,8 @@ pub(crate) struct Cluster {
     host: String,
     directory: TempDir,
     pub(crate) flags: Vec<String>,
+    /// Whether the test makes changes that watchers do not get: renewals, or writes of hidden keys.
+    pub(crate) has_unwatched_changes: bool,
     links: Option<Links>,
 }
 
@@ -83,7 +85,14 @@ impl Cluster {
     pub(crate) fn prepared(count: usize, flags: &[&str]) -> Self {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         let (members, directory) = (Vec::new(), directory());
-        let mut cluster = Self { members, host: unique_host(), directory, flags, links: None };
+        let mut cluster = Self {
+            members,
+            host: unique_host(),
+            directory,
+            flags,
+            has_unwatched_changes: false,
+            links: None,
+        };
         for _ in 0..count {
             cluster.new_member();
         }

@@ -84,7 +84,8 @@ pub(crate) fn during(
     cluster: &mut Cluster,
     operations: impl FnOnce(&mut Cluster, &Load) -> Vec<usize>,
 ) -> (Vec<Counted>, Vec<WatchedChange>) {
-    let load = Load::new(cluster.addresses(), 1);
+    let mut load = Load::new(cluster.addresses(), 1);
+    load.allows_gaps = cluster.has_unwatched_changes;
     let last = OnceLock::new();
     let until = || last.get().copied();
     thread::scope(|scope| {

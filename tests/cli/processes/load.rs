@@ -31,6 +31,8 @@ pub(crate) struct Load {
     newest: AtomicU64,
     /// Index that each watcher has reached.
     pub(crate) watched: Vec<AtomicU64>,
+    /// Whether the indexes that a watcher gets may have gaps.
+    pub(crate) allows_gaps: bool,
     begun: Instant,
 }
 
@@ -69,6 +71,7 @@ impl Load {
             acknowledged: AtomicUsize::new(0),
             newest: AtomicU64::new(0),
             watched: (0..watchers).map(|_| AtomicU64::new(0)).collect(),
+            allows_gaps: false,
             begun: now(),
         }
     }

@@ -56,7 +56,7 @@ pub(crate) fn watch(
         }
         assert!(since.elapsed() < 6 * TIMEOUT, "{seen} of {:?} changes arrived, and no more do", until());
         // After an error or a timeout, connect again.
-        let _ = follow(members[member % members.len()], &mut changes, &is_over, &|index| {
+        let _ = follow(members[member % members.len()], load.allows_gaps, &mut changes, &is_over, &|index| {
             load.watched[watcher].store(index, Ordering::Relaxed);
         });
         member += 1;
@@ -67,6 +67,7 @@ pub(crate) fn watch(
 
 fn follow(
     member: SocketAddr,
+    allows_gaps: bool,
     changes: &mut Vec<WatchedChange>,
     is_over: &dyn Fn(&[WatchedChange]) -> bool,
     seen: &dyn Fn(u64),
@@ -92,7 +93,11 @@ fn follow(
         else {
             panic!("{member} sent an invalid event after {}: {event}", last_index(changes));
         };
-        assert_eq!(index, last_index(changes) + 1, "{member} sent {key} out of order");
+        let next = last_index(changes) + 1;
+        assert!(
+            index == next || allows_gaps && index > next,
+            "{member} sent {key} at {index}, and not {next}"
+        );
         changes.push(WatchedChange { index, action, key, value: text(&node["value"]) });
         seen(index);
     }

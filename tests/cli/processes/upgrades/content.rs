@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use spinney::Store;
 
 use super::OldRelease;
+use super::shops::write_shop;
 use crate::processes::cluster::{json, url};
 use crate::support::http_client::{Client, Response};
 use crate::support::wait_until;
@@ -23,8 +24,8 @@ const TTL_SECONDS: u64 = 3_600;
 pub(super) type Reading = BTreeMap<String, Value>;
 
 pub(super) struct Content {
-    /// The minor version whose features are used.
-    minor: u32,
+    /// The release whose features are used.
+    old: OldRelease,
     batches: Vec<Batch>,
 }
 
@@ -44,17 +45,22 @@ impl Content {
     pub(super) fn create(old: &OldRelease, servers: &[SocketAddr]) -> Self {
         let first = servers[0];
         succeed(first, None, "PUT", "/v2/auth/users/root", r#"{"user": "root", "password": "secret"}"#);
+        if old.minor >= 11 {
+            // Earlier releases give guests these permissions by themselves.
+            let guest = json!({"role": "guest", "permissions": {"kv": {"read": ["*"], "write": ["*"]}}});
+            succeed(first, None, "PUT", "/v2/auth/roles/guest", &guest.to_string());
+        }
         succeed(first, None, "PUT", "/v2/auth/enable", "");
 
         let mut content = Self::empty(old);
         content.write(first, "snapshot");
-        content.force_snapshot(servers);
+        force_snapshot(old, servers);
         content.write(first, "log");
         content
     }
 
     pub(super) fn empty(old: &OldRelease) -> Self {
-        Self { minor: old.minor, batches: Vec::new() }
+        Self { old: old.clone(), batches: Vec::new() }
     }
 
     /// Writes a batch with each kind of write that the release has, and returns the index of the first write.
@@ -62,9 +68,13 @@ impl Content {
         let first_index = self.write_keys(server, name);
         write_user(server, name);
         let lease = first_index as usize;
-        let past_revision = if self.minor >= 3 { write_v3(server, name, lease) } else { Value::Null };
-        if self.minor >= 10 {
+        let past_revision = if self.old.minor >= 3 { write_v3(server, name, lease) } else { Value::Null };
+        if self.old.minor >= 10 {
             update_expiring_entry(server, name);
+        }
+        if self.old.minor >= 11 {
+            write_shop(Some(&self.old), server, &format!("/data/{name}/old_shop"));
+            write_shop(None, server, &format!("/data/{name}/new_shop"));
         }
         self.batches.push(Batch { name, first_index, lease, past_revision });
         first_index
@@ -102,7 +112,7 @@ impl Content {
         let expired = format!("/v2/keys{dir}/expired?quorum=true");
         wait_until("a key expires", || request(server, None, "GET", &expired, "").head.status == 404);
 
-        let bytes = if self.minor >= 3 {
+        let bytes = if self.old.minor >= 3 {
             ("base64", STANDARD.encode([0xff, 0, 0x80]))
         } else {
             ("value", "text".to_owned())
@@ -115,30 +125,13 @@ impl Content {
             ],
         });
         succeed(server, None, "POST", "/spinney/v1/txn", &transaction.to_string());
-        if self.minor >= 2 {
+        if self.old.minor >= 2 {
             succeed(server, None, "POST", &format!("/spinney/v1/revert{dir}/text?index={first_index}"), "");
         }
-        if self.minor >= 3 {
+        if self.old.minor >= 3 {
             succeed(server, Some(ROOT), "PUT", &format!("/v2/keys{dir}/noted"), "value=1&note=the+reason");
         }
         first_index
-    }
-
-    /// Writes until each of `servers` has saved a snapshot with all earlier writes.
-    pub(super) fn force_snapshot(&self, servers: &[SocketAddr]) {
-        // The log of 0.1 always holds 64 MiB. The TTL keeps the filler out of the edit history.
-        let form = format!(
-            "ttl={TTL_SECONDS}&value={}",
-            "x".repeat(if self.minor >= 2 { 30_000 } else { 1_000_000 })
-        );
-        let fill = || succeed(servers[0], None, "PUT", "/v2/keys/filler", &form);
-        let written = metric(servers[0], "spinney_applied_index");
-        let is_saved = (0..500).any(|_| {
-            fill();
-            servers.iter().all(|&server| metric(server, "spinney_saved_index") >= written)
-        });
-        assert!(is_saved, "there is no snapshot up to {written}");
-        succeed(servers[0], None, "DELETE", "/v2/keys/filler", "");
     }
 
     /// Reads the current state of all batches: keys with their indexes and deadlines, users, roles and leases.
@@ -156,13 +149,19 @@ impl Content {
             read(Some(ROOT), "GET", &format!("/v2/auth/users/{name}"), "");
             read(Some(ROOT), "GET", &format!("/v2/auth/roles/{name}"), "");
 
+            if self.old.minor >= 11 {
+                for shop in ["old_shop", "new_shop"] {
+                    read(None, "GET", &format!("/v2/keys/data/{name}/{shop}/users/_secrets?sorted=true"), "");
+                }
+            }
+
             // The password and the permissions are in force.
             let text = format!("/v2/keys/data/{name}/text");
             succeed(server, Some(&user), "GET", &text, "");
             assert_eq!(request(server, Some(&user), "PUT", &text, "value=1").head.status, 401);
             assert_eq!(request(server, Some(&format!("{name}:wrong")), "GET", &text, "").head.status, 401);
 
-            if self.minor >= 3 {
+            if self.old.minor >= 3 {
                 read(None, "POST", "/v3/kv/range", &range(&format!("/data/{name}/"), &Value::Null));
                 read(None, "POST", "/v3/kv/range", &range(&format!("{name}-"), &Value::Null));
                 read(None, "POST", "/v3/lease/timetolive", &json!({"ID": lease, "keys": true}).to_string());
@@ -180,23 +179,38 @@ impl Content {
 
         for Batch { name, first_index, past_revision, .. } in &self.batches {
             // The filler of 0.1 is too large for the history.
-            if self.minor >= 2 || *name == self.batches.last().unwrap().name {
+            if self.old.minor >= 2 || *name == self.batches.last().unwrap().name {
                 read(
                     "GET",
                     &format!("/v2/keys/data/{name}?wait=true&recursive=true&waitIndex={first_index}"),
                     "",
                 );
             }
-            if self.minor >= 2 {
+            if self.old.minor >= 2 {
                 read("GET", &format!("/spinney/v1/history/data/{name}?recursive=true"), "");
             }
-            if self.minor >= 3 {
+            if self.old.minor >= 3 {
                 read("GET", &format!("/spinney/v1/history/data/{name}?recursive=true&edits=true"), "");
                 read("POST", "/v3/kv/range", &range(&format!("{name}-"), past_revision));
             }
         }
         reading
     }
+}
+
+/// Writes until each of `servers` has saved a snapshot with all earlier writes.
+pub(super) fn force_snapshot(old: &OldRelease, servers: &[SocketAddr]) {
+    // The log of 0.1 always holds 64 MiB. The TTL keeps the filler out of the edit history.
+    let form =
+        format!("ttl={TTL_SECONDS}&value={}", "x".repeat(if old.minor >= 2 { 30_000 } else { 1_000_000 }));
+    let fill = || succeed(servers[0], None, "PUT", "/v2/keys/filler", &form);
+    let written = metric(servers[0], "spinney_applied_index");
+    let is_saved = (0..500).any(|_| {
+        fill();
+        servers.iter().all(|&server| metric(server, "spinney_saved_index") >= written)
+    });
+    assert!(is_saved, "there is no snapshot up to {written}");
+    succeed(servers[0], None, "DELETE", "/v2/keys/filler", "");
 }
 
 fn write_user(server: SocketAddr, name: &str) {
@@ -237,7 +251,7 @@ fn update_expiring_entry(server: SocketAddr, name: &str) {
     let logins = store.table::<Vec<u8>>(format!("/data/{name}/logins")).unwrap();
     let logins = logins.with_ttl(Duration::from_secs(TTL_SECONDS));
     logins.insert("a", &vec![0]).wait().unwrap();
-    // The write is refused until the server has heard from all members.
+    // A server of 0.10 refuses the write until it has heard from all members.
     wait_until("the update", || logins.update("a", |list| *list = Some(vec![1, 2])).wait().is_ok());
 }
 

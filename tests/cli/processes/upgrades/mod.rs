@@ -5,6 +5,7 @@
 //!   rolling    one member at a time, from the previous release
 //!   refusal    members of older releases cannot share a cluster with this version
 //!   content    what these tests write and read
+//!   shops      queues, secrets and held keys, which only the library can write
 //!   programs/  small applications, which `.ci/run` also compiles with the library of a release
 //! ```
 //! The steps `upgrades` and `older_data` of `.ci/run` build an [`OldRelease`]. Without one, the tests are skipped.
@@ -16,9 +17,11 @@ mod programs {
     pub(super) mod cache;
     pub(super) mod counter;
     pub(super) mod settings;
+    pub(super) mod shop;
 }
 mod refusal;
 mod rolling;
+mod shops;
 mod stopped;
 
 use std::path::PathBuf;
@@ -28,11 +31,12 @@ use super::cluster::{Cluster, outcome};
 use super::operations::LIMITS;
 use crate::support::launcher::clean_command;
 
-/// The release whose CLI is in `SPINNEY_OLD_PROGRAM`. That path ends with the version, as in `old/0.10/spinney`, and
+/// The release whose CLI is in `SPINNEY_OLD_PROGRAM`. That path ends with the version, as in `old/0.11/spinney`, and
 /// the other programs are in the same directory.
+#[derive(Clone)]
 pub(super) struct OldRelease {
     cli: PathBuf,
-    /// 10 for version 0.10.
+    /// 11 for version 0.11.
     minor: u32,
 }
 
@@ -44,7 +48,7 @@ impl OldRelease {
         };
         // `--version` would not do, because 0.2 prints 0.1.0.
         let version = cli.parent().unwrap().file_name().unwrap().to_str().unwrap();
-        let minor = version.strip_prefix("0.").expect("a directory such as 0.10").parse().unwrap();
+        let minor = version.strip_prefix("0.").expect("a directory such as 0.11").parse().unwrap();
         Some(Self { cli, minor })
     }
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::content::{self, Content, ROOT, Reading, assert_same};
+use super::content::{self, Content, ROOT, Reading, assert_same, force_snapshot};
 use super::programs::{cache, settings};
-use super::{OldRelease, start_upgraded, succeed};
+use super::{OldRelease, shops, start_upgraded, succeed};
 use crate::processes::cluster::{outcome, url};
 use crate::servers::{LONG_TIMEOUTS, Server, spinney};
 use crate::support::{directory, wait_until};
 
 /// Stops a server with `signal`, and returns its directory.
-fn stop(server: Server, signal: &str) -> TempDir {
+pub(super) fn stop(server: Server, signal: &str) -> TempDir {
     server.signal(signal);
     let (status, said, directory) = server.wait();
     assert!(status.success() || signal == "KILL", "{said}");
@@ -25,10 +25,10 @@ fn stop(server: Server, signal: &str) -> TempDir {
 }
 
 /// Writes to an upgraded store, up to a snapshot. Its indexes must go on from `last_index`.
-fn write_again(content: &mut Content, servers: &[SocketAddr], last_index: u64) {
+fn write_again(old: &OldRelease, content: &mut Content, servers: &[SocketAddr], last_index: u64) {
     let first_index = content.write(servers[0], "upgraded");
     assert!(first_index > last_index, "index {first_index} follows {last_index}");
-    content.force_snapshot(servers);
+    force_snapshot(old, servers);
 }
 
 /// Writes a key, and returns its index.
@@ -65,7 +65,7 @@ fn upgrade_standalone_store(signal: &str) {
 /// Checks that a standalone store takes writes, and keeps them and the old data in a snapshot of this version.
 fn check_further_use(old: &OldRelease, content: &mut Content, server: Server, last_index: u64) {
     let before = content.read_state(server.address());
-    write_again(content, &[server.address()], last_index);
+    write_again(old, content, &[server.address()], last_index);
     let expected = content.read_state(server.address());
     assert_kept(&before, &expected);
 
@@ -114,7 +114,7 @@ fn upgrade_cluster(signal: &str) {
     }
 
     let before = content.read_state(servers[0]);
-    write_again(&mut content, &servers, last_index);
+    write_again(&old, &mut content, &servers, last_index);
     let expected = content.read_state(servers[0]);
     assert_kept(&before, &expected);
     (0..3).for_each(|member| cluster.kill(member));
@@ -172,7 +172,7 @@ fn assert_restored(expected: &Reading, actual: &Reading) {
     assert_same(&content::without_deadlines(expected), &content::without_deadlines(actual));
 }
 
-fn restore(old: &OldRelease, file: &Path) -> Server {
+pub(super) fn restore(old: &OldRelease, file: &Path) -> Server {
     let restored = directory();
     succeed(
         spinney().args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(restored.path().join("data")),
@@ -180,9 +180,23 @@ fn restore(old: &OldRelease, file: &Path) -> Server {
     Server::serve(spinney(), restored, old.flags())
 }
 
-fn client(mut cli: Command, server: SocketAddr) -> Command {
+pub(super) fn client(mut cli: Command, server: SocketAddr) -> Command {
     cli.args(LONG_TIMEOUTS).args(["--no-sync", "--endpoints", &url(server)]);
     cli
+}
+
+#[test]
+#[ignore = "long"]
+fn queues_secrets_and_held_keys_stay_in_use() {
+    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 11) else { return };
+    shops::with_upgraded_shops(&old, shops::check_use);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_revert_recognises_queues_and_held_keys() {
+    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 11) else { return };
+    shops::with_upgraded_shops(&old, shops::check_revert);
 }
 
 #[test]
