@@ -6,6 +6,11 @@
 accepted_failures=(
     # A full store admits a write that does not make the tree larger.
     v3::limits::a_full_tree_still_renews_revokes_and_deletes
+    # Writes of keys with a TTL are edits.
+    history::locks_registrations_and_settings_records_push_out_no_edit
+    history::a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl
+    # `undo` compares content.
+    history::undo::a_later_edit_of_one_of_the_keys_refuses_the_whole_undo
 )
 
 # A test that takes longer counts as hung.
@@ -61,6 +66,9 @@ apply_upgrade_steps() {
         s/\(Transaction \{/& purpose: $tree::Purpose::Unstated,/" \
         "$tests"/api/{locks/model/store,tree_scripts,v3/model/steps,v3/rules}.rs "$tests/support/model/steps.rs"
     sed -i 's/PutMode::KeepLease =>/PutMode::KeepLease | PutMode::Replace =>/' "$tests/support/model/mod.rs"
+
+    # The model of the history reads the edit log, which is no public API, and has other calls now.
+    sed -i '/^mod model;/d' "$tests/api/history/mod.rs"
 
     # The model of locks uses the ledger, which is no public API either, and whose commands now state facts.
     sed -i 's/LeaseKind::Contender => return/LeaseKind::Contender | LeaseKind::Worker => return/' "$tests/api/locks/model/mod.rs"

@@ -256,6 +256,9 @@ impl Store {
         {
             return Err(Error::HistoryGone { oldest });
         }
+        if wanted.lacks_edited_file {
+            return Err(Error::HistoryGone { oldest: wanted.forgotten.complete_after() });
+        }
         if wanted.node.is_some() && self.has_lost_expiring_parent(dir, index)? {
             wanted.node = None;
         }
@@ -307,8 +310,8 @@ impl Store {
     /// the directory of such a queue are restored.
     ///
     /// If so many keys with a TTL have changed in a directory that the store has forgotten those edits, the revert leaves
-    /// alone those of them whose earlier state is unknown. It restores all other keys, and then fails if one of the unknown
-    /// keys certainly existed at `index` and has been edited since.
+    /// alone those of them whose earlier state is unknown. But if such a key certainly existed at `index` and has been
+    /// edited since, the revert fails with [`Error::HistoryGone`], and changes nothing.
     ///
     /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
     /// revert. The mirror's own guards check the revert first, which requires `dir` to be mirrored. If the
@@ -420,10 +423,6 @@ impl Store {
                         }
                     }
                 }
-                if wanted.lacks_edited_file {
-                    failure = Error::HistoryGone { oldest: wanted.forgotten.complete_after() };
-                    break;
-                }
                 return Ok(changes);
             }
             Err(if changes.is_empty() { failure } else { parts::interrupted(failure) })
@@ -439,11 +438,7 @@ impl Store {
 
     /// Returns the operations that turn `dir` in `view` into what it was after the change `index`.
     pub(crate) fn plan_revert(&self, dir: &Key, index: Index, view: &View) -> Result<Vec<Operation>, Error> {
-        let wanted = self.revert_target(dir, index)?;
-        if wanted.lacks_edited_file {
-            return Err(Error::HistoryGone { oldest: wanted.forgotten.complete_after() });
-        }
-        self.revert_operations(dir, &wanted, view, true)
+        self.revert_operations(dir, &self.revert_target(dir, index)?, view, true)
     }
 
     fn revert_operations(

@@ -153,8 +153,7 @@ fn a_revert_restores_what_it_knows_after_many_keys_with_a_ttl() {
     let good = store.index();
     store.set("/shop/app/port", 2).unwrap();
     (1..2_400).for_each(|number| drop(login(number % 300).value(number).if_exists().send().unwrap()));
-    let unfinished = store.revert("/shop", good).wait();
-    assert!(matches!(unfinished, Err(Error::Unavailable { may_have_applied: true, .. })), "{unfinished:?}");
-    assert_eq!(store.get_as("/shop/app/port").unwrap(), Some(1));
     assert!(matches!(store.revert("/shop", good).wait(), Err(Error::HistoryGone { .. })));
+    assert_eq!(store.get_as("/shop/app/port").unwrap(), Some(2), "a refused revert changes nothing");
+    assert_eq!(store.revert("/shop/app", good).wait().unwrap().len(), 1);
 }

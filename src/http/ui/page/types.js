@@ -105,6 +105,7 @@
  * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
  * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
  * @property {boolean} [revertible]
+ * @property {string[]} [queues_left_alone] The queues below the directory of a revert.
  * @property {boolean} [recorded] Whether the history will contain the write and its note.
  * @property {number} [transactions]
  */

@@ -99,7 +99,7 @@ impl EditRecord {
         Some(record)
     }
 
-    /// Gives the fields of a task the kind of its ticket. Only the nodes directly below a queue's parts record that role.
+    /// Gives all changes in a queue the kind of its ticket. The marks of a task's secrets do not record that role.
     fn find_fields_of_tasks(&mut self) {
         let in_queues = self.changes().filter(|change| change.kind == ChangeKind::InQueue);
         let queues: BTreeSet<String> = in_queues

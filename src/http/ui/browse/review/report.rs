@@ -100,6 +100,12 @@ fn describe_plan(
         changes.push(fields);
     }
 
+    let mut queues_left_alone = match &request.intent {
+        Intent::Revert { key, index, .. } => store.queues_left_alone(key, *index),
+        _ => Vec::new(),
+    };
+    queues_left_alone.retain(|queue| nodes.visible.may_read_all_below(queue));
+
     let mut removed = plan.effects.iter().filter_map(|effect| effect.removed.as_ref());
     Ok(json!({
         "token": plan.token,
@@ -109,6 +115,7 @@ fn describe_plan(
         "ending": Vec::from_iter(ending.into_iter().map(|file| describe_ending(file, &plan.view, nodes.settings))),
         "unreadable": removed.any(|dir| !nodes.visible.may_read_all_below(dir.key())),
         "recorded": plan.effects.iter().any(is_edit),
+        "queues_left_alone": queues_left_alone,
         "transactions": plan.parts.len(),
         "revertible": fits_history(plan, store.engine().config().edits),
     }))

@@ -50,6 +50,11 @@ export function dangersOf(review, intent = {}) {
     dangers.push(notice("warn", `${formatCount(keys.skipped, "key is", "keys are")} left out.`,
       "Locks and registrations belong to running processes, which would not keep a copy alive."));
   }
+  const queues = review.queues_left_alone ?? [];
+  if (queues.length > 0) {
+    dangers.push(notice("info", `${formatCount(queues.length, "queue is", "queues are")} left alone: ${queues.slice(0, 3).join(", ")}`,
+      "To bring back the tasks of a queue, revert its own directory."));
+  }
   if (transactions > 1) {
     dangers.push(notice("warn", `This is written in ${transactions} transactions, because of its size.`,
       "Other clients can see a part of the changes before the rest."));
