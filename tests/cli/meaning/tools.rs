@@ -356,7 +356,10 @@ fn assert_copies_to_new_store(earlier: &Earlier, words: &[&str]) {
 
     // `export --all` serves to move a whole store, whose clients go on to renew their keys. Even then, no lock is copied.
     for (key, (_, deadline)) in Files::of(&target.store, Class::KeptAlive).0 {
-        assert!(words[0] == "import" && deadline.is_some() && !key.starts_with(&Kind::Lock.dir()), "{key} was copied");
+        assert!(
+            words[0] == "import" && deadline.is_some() && !key.starts_with(&Kind::Lock.dir()),
+            "{key} was copied"
+        );
         target.store.delete(key).unwrap();
     }
     assert_is_whole_copy(&target, earlier);

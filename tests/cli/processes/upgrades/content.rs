@@ -194,8 +194,28 @@ impl Content {
                 read("POST", "/v3/kv/range", &range(&format!("{name}-"), past_revision));
             }
         }
+
+        for edits in reading.values_mut().filter_map(|response| response.get_mut("edits")) {
+            *edits = without_ttls(edits);
+        }
         reading
     }
+}
+
+/// Returns the `edits` by their indexes, without the changes of keys with a TTL. This version records such changes when it
+/// replays a log, and earlier ones did not.
+fn without_ttls(edits: &Value) -> Value {
+    let has_ttl =
+        |change: &Value| ["node", "prevNode"].iter().any(|side| change[side]["expiration"].is_string());
+    let mut kept = serde_json::Map::new();
+    for mut edit in edits.as_array().unwrap().clone() {
+        let changes = edit["changes"].as_array_mut().unwrap();
+        changes.retain(|change| !has_ttl(change));
+        if !changes.is_empty() {
+            kept.insert(edit["index"].to_string(), edit);
+        }
+    }
+    kept.into()
 }
 
 /// Writes until each of `servers` has saved a snapshot with all earlier writes.
