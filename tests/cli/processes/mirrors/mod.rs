@@ -7,8 +7,7 @@ mod replica;
 
 use std::path::PathBuf;
 
-use spinney::Store;
-use spinney::settings::Live;
+use spinney::{Live, Store};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json, url};
