@@ -131,10 +131,10 @@ impl Admission {
         self.tree_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Returns the size that the tree can reach with the write that fills it, and with claims.
+    /// Returns the size that the tree can reach with the write that fills it.
     #[cfg(feature = "cli")]
     pub(super) fn tree_bytes_reachable(&self) -> usize {
-        self.tree_bytes_max().saturating_add(self.excess_bytes() + CLAIM_RESERVE_BYTES)
+        self.tree_bytes_max().saturating_add(self.excess_bytes())
     }
 
     #[cfg(feature = "cli")]

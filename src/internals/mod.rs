@@ -123,6 +123,6 @@ pub fn recorded_changes(store: &Store, key: &Key) -> (Index, Vec<Arc<Change>>) {
 
 /// Whether a process keeps the file `node` alive.
 #[must_use]
-pub fn is_kept_alive(node: &crate::Node) -> bool {
+pub fn is_kept_alive(node: &Node) -> bool {
     node.is_kept_alive()
 }

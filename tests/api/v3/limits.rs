@@ -48,8 +48,9 @@ fn a_full_tree_still_renews_revokes_and_deletes() {
     write(&store, put_with_lease("/lock", "me", 1));
     let full = (0..200).find_map(|n| try_run(&store, txn_of([put(format!("/n/{n}"), [0; 1_000])])).err());
     assert!(matches!(full, Some(Error::NoSpace { .. })), "{full:?}");
-    let copy = Op::Put(Put { key: b"/n/0".into(), value: None, lease: Some(1) });
-    for action in [grant(2), txn_of([copy])] {
+    let attach = Op::Put(Put { key: b"/n/9".into(), value: None, lease: Some(1) });
+    run(&store, txn_of([attach]));
+    for action in [grant(2), txn_of([put("/n/0", [0; 1_001])])] {
         assert!(matches!(try_run(&store, action), Err(Error::NoSpace { .. })));
     }
     assert_ne!(run(&store, Action::Renew { id: 1 }).ttl_s, 0);

@@ -82,7 +82,8 @@ fn history(mut world: World) {
     world.served.masked(&["history", "/shop"]);
     world.served.masked(&["diff", "/shop", "--from", &start]);
     world.served.masked(&["tree", "/shop", "--at", &start]);
-    world.served.masked(&["revert", "/shop", "--to", &start, "--dry-run"]);
+    let (_, preview, _) = world.served.run(&["revert", "/shop", "--to", &start, "--dry-run"]);
+    assert!(preview.contains("[secret]") && !preview.contains(SECRET_WORD), "{preview}");
     assert!(world.served.run(&["history", "--reveal", "/shop"]).1.contains(SECRET_WORD));
 
     // A quiet directory, and a quiet table.
@@ -384,7 +385,7 @@ fn assert_claims_are_valid_or_lost(world: &mut World) -> BTreeSet<u64> {
     let mut finished = BTreeSet::new();
     for claim in world.claims.drain(..) {
         match world.store.transact(|txn| txn.finish(&claim)).wait() {
-            Ok(()) => drop(finished.insert(claim.task().number)),
+            Ok(()) => finished.extend([claim.task().number]),
             Err(Error::LeaseLost { .. }) => {
                 wait_until("the worker learns of the loss", || !claim.lock().is_held())
             }

@@ -297,7 +297,7 @@ impl World {
                 );
             }
             Kind::Settings => {
-                drop(self.settings.update(move |account| *account = Account::new(number)).wait().unwrap())
+                self.settings.update(move |account| *account = Account::new(number)).wait().unwrap();
             }
             Kind::FieldTable => {
                 let plans = store.table::<Plan>(kind.dir()).unwrap();
@@ -344,7 +344,7 @@ impl World {
 
     /// Completes one period of the job, and leaves only its record.
     fn run_job(&self) {
-        let job = self.store.job(Kind::Job.dir(), Schedule::every(HOUR * 24 * 3_650)).unwrap();
+        let job = self.store.job(Kind::Job.dir(), Schedule::every(HOUR * 24 * 365)).unwrap();
         let has_only_record = || {
             let dir = self.store.get(Kind::Job.dir());
             dir.is_ok_and(|dir| dir.descendants_with_hidden().map(Node::name).eq(["_done"]))
@@ -379,7 +379,10 @@ pub(super) fn assert_roles(store: &Store) {
     for class in [Class::Data, Class::KeptAlive, Class::Queue] {
         for key in Files::of(store, class).0.keys() {
             let expected = if key.contains("/workers/") { Class::KeptAlive } else { class };
-            assert_eq!(kind_with_role(role_of(&store.get(key).unwrap())).class(), expected, "{key}");
+            // The fields of a task belong to the queue because the task does.
+            let depth = if class == Class::Queue { 5 } else { usize::MAX };
+            let key = Vec::from_iter(key.split('/').take(depth)).join("/");
+            assert_eq!(kind_with_role(role_of(&store.get(&key).unwrap())).class(), expected, "{key}");
         }
     }
 }

@@ -94,7 +94,9 @@ fn a_directory_is_restored_as_it_was_before_its_ttl_and_without_its_leased_keys(
     let store = &site.store;
 
     // Write the keys of a lock and a registration directly, so that no process brings them back.
-    store.put("/dir/lock/00000000000000000001").value("exclusive 1\n").ttl(TTL).send().unwrap();
+    let contender = || store.put("/dir/lock/00000000000000000001").ttl(TTL);
+    contender().value("exclusive 1\n").send().unwrap();
+    contender().refresh().send().unwrap();
     store.put("/dir/web").ttl(TTL).send().unwrap();
     let permanent = store.put("/dir/web").ttl(TTL).refresh().send().unwrap().index();
     store.put("/dir").dir().if_exists().ttl(Duration::from_millis(1)).send().unwrap();

@@ -123,7 +123,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     let permanent = PutCommand { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
     let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
-    log.record(&effects, 0, Some(EditSource { attribution: Arc::new(attribution), is_work: false }));
+    log.record(&effects[1..], 0, Some(EditSource { attribution: Arc::new(attribution), is_work: false }));
     let edits = CallOutput::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
     for response in [
         CallOutput::Done,

@@ -65,7 +65,7 @@ impl WriteChecker {
         now: u64,
         reference: &ReferenceLog,
     ) -> Option<usize> {
-        let encoded: Arc<[u8]> = codec::encode(command).into();
+        let encoded = plain_form(command.clone());
         if self.unique.contains_key(&encoded) {
             return None;
         }
@@ -95,7 +95,7 @@ impl WriteChecker {
         command: &[u8],
         machines: &[Machine],
     ) -> Option<u64> {
-        let number = *self.unique.get(command)?;
+        let number = *self.unique.get(&plain_form(codec::decode(command).ok()?))?;
         if number < self.first_checked {
             return None;
         }
@@ -132,9 +132,9 @@ impl WriteChecker {
             return;
         }
         let write = &self.all[number];
-        let payload = Payload::Command(Arc::clone(&write.command));
+        let is_the_write = |payload: &Payload| matches!(payload, Payload::Command(bytes) if plain_form(codec::decode(bytes).unwrap()) == write.command);
         let mut slots = reference.slots[write.entries_before..].iter_mut();
-        match slots.find(|slot| slot.entry.payload == payload && slot.result.as_ref() == Some(result)) {
+        match slots.find(|slot| slot.result.as_ref() == Some(result) && is_the_write(&slot.entry.payload)) {
             Some(slot) => slot.result = None,
             None => fail!(calls_are_linearizable, "no entry explains {result:?} at m{}", write.machine),
         }
@@ -154,6 +154,11 @@ impl WriteChecker {
         write.is_refused = true;
         oracle.reach(CoveragePoint::RefusedWrite);
     }
+}
+
+/// Encodes `command` without its facts and its purpose, which a member removes until it knows the versions of its peers.
+fn plain_form(command: Command) -> Arc<[u8]> {
+    codec::encode(&command.without_statements(|_| None)).into()
 }
 
 /// Checks that a healthy quorum never goes too long without acknowledging a write.

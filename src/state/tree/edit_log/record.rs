@@ -99,7 +99,8 @@ impl EditRecord {
         Some(record)
     }
 
-    /// Gives all changes in a queue the kind of its ticket. The marks of a task's secrets do not record that role.
+    /// Gives all changes in a queue the kind of its ticket. The fields of an imported task, and the marks of secrets, do
+    /// not record that role.
     fn find_fields_of_tasks(&mut self) {
         let in_queues = self.changes().filter(|change| change.kind == ChangeKind::InQueue);
         let queues: BTreeSet<String> = in_queues

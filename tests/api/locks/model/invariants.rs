@@ -12,11 +12,15 @@ use super::store::OTHER_VALUE;
 use super::{Lease, TIME_STEP, World, key_of};
 
 impl World {
-    /// Each write fits into a transaction, and all versions of members know it.
+    /// Each write fits into a transaction, also in the form for members of 0.11.
     pub(super) fn check_size(&self, transaction: &Transaction) {
         let command = Command::Transaction(transaction.clone());
-        assert_eq!(command.protocol_version(), spinney::internals::tree::VERSION_WITH_BASIC_COMMANDS);
-        assert!(encode(&command).len() <= self.transaction_bytes, "too large: {command:?}");
+        let older = command.clone().without_statements(|_| None);
+        assert_eq!(older.protocol_version(), spinney::internals::tree::VERSION_WITH_BASIC_COMMANDS);
+        assert!(
+            encode(&command).len().max(encode(&older).len()) <= self.transaction_bytes,
+            "too large: {command:?}"
+        );
     }
 
     /// A call has one result, and fails only for a reason of its own.
