@@ -310,8 +310,8 @@ impl Store {
     /// the directory of such a queue are restored.
     ///
     /// If so many keys with a TTL have changed in a directory that the store has forgotten those edits, the revert leaves
-    /// alone those of them whose earlier state is unknown. But if such a key certainly existed at `index` and has been
-    /// edited since, the revert fails with [`Error::HistoryGone`], and changes nothing.
+    /// alone those of them whose earlier state is unknown. But if such a key may have had another value at `index`,
+    /// the revert fails with [`Error::HistoryGone`], and changes nothing.
     ///
     /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
     /// revert. The mirror's own guards check the revert first, which requires `dir` to be mirrored. If the
@@ -478,23 +478,42 @@ impl Store {
             return Ok(Vec::new());
         }
 
+        // Workers keep changing the queues that the revert skips, so each key gets a condition of its own.
+        if !queues_below(view.root().descendant(dir), wanted.node.as_ref()).is_empty() {
+            return self.revert_in_checked_parts(&view, operations, note, bytes_max);
+        }
+
         let checks = if is_strict { vec![parts::unchanged(&view, dir)] } else { Vec::new() };
         let whole = parts::with_note(Transaction { checks, operations, purpose: Purpose::Edit }, note);
         if codec::encoded_len(&whole) <= bytes_max {
             return Ok(vec![whole]);
         }
+        self.revert_in_checked_parts(
+            &view,
+            AttributedTransaction::from(whole).transaction.operations,
+            note,
+            bytes_max,
+        )
+    }
 
+    /// Splits `operations` into transactions that fail if the keys which they write have changed since `view`.
+    fn revert_in_checked_parts(
+        &self,
+        view: &View,
+        operations: Vec<Operation>,
+        note: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<Command>, Error> {
         // Do not start a revert that a guard or a lack of space would stop halfway. An error that a
         // concurrent write has caused is ignored here, because the conditions of the parts detect such
         // writes.
-        let operations = AttributedTransaction::from(whole).transaction.operations;
         let trial = Command::Transaction(Transaction::of(operations.clone()));
         if let Err(error) = self.engine().check(&trial)
             && error.index().is_none_or(|index| index == view.index())
         {
             return Err(error);
         }
-        Ok(parts::split(&view, operations, note, bytes_max))
+        Ok(parts::split(view, operations, note, bytes_max))
     }
 
     /// Before a mirror sends a revert to its member, runs the mirror's own guards on the expected result.

@@ -5,6 +5,7 @@
 //! conflict with the operation, and neither do renewals: a key with a TTL may be renewed at any time.
 
 use std::collections::BTreeSet;
+use std::iter::once;
 use std::sync::Arc;
 
 use super::View;
@@ -12,6 +13,7 @@ use crate::base::model::codec;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
+use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME};
 use crate::error::Error;
 use crate::state::tree::{
     AttributedTransaction, Attribution, Check, Command, Expect, Operation, PutMode, Transaction, Value,
@@ -54,7 +56,9 @@ pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_m
                 deleted.insert(delete.key.clone());
                 match view.root().descendant(&delete.key) {
                     Some(dir) if dir.is_dir() && delete.recursive => same_content(view, dir, bytes_max),
-                    _ => vec![same_node(view, &delete.key)],
+                    _ => {
+                        once(same_node(view, &delete.key)).chain(stays_unclaimed(view, &delete.key)).collect()
+                    }
                 }
             }
             Operation::CreateInOrder(_) => Vec::new(),
@@ -115,6 +119,15 @@ pub(super) fn unchanged(view: &View, key: &Key) -> Check {
     // A write shows as a newer index, but a delete shows only as a smaller number of nodes.
     let (_, nodes) = view.root().descendant(key).map_or_else(Default::default, newest_and_count);
     Check { key: key.clone(), expect: Expect::Unchanged { since: view.index(), nodes } }
+}
+
+/// If `key` is the ticket of a task without a claim, returns the condition that no worker claims it. A claim does not
+/// change the ticket.
+fn stays_unclaimed(view: &View, key: &Key) -> Option<Check> {
+    let queue = key.parent().filter(|part| part.name() == TICKETS_NAME)?.parent()?;
+    let claim = queue.join(CLAIMS_NAME).ok()?.join(key.name()).ok()?;
+    let is_unclaimed = view.root().descendant(&queue)?.is_queue() && view.root().descendant(&claim).is_none();
+    is_unclaimed.then_some(Check { key: claim, expect: Expect::Absent })
 }
 
 /// Returns the condition that the node at `key` is as in `view`. The content of a directory is not compared.
@@ -199,6 +212,19 @@ mod tests {
 
         interfere(&store).commit().unwrap();
         store.engine().write(parts.remove(0)).is_ok()
+    }
+
+    #[test]
+    fn the_planned_removal_of_a_task_fails_if_a_worker_claims_it_first() {
+        let store = Store::in_memory();
+        let queue = store.queue("/mail").unwrap();
+        queue.push(&1).wait().unwrap();
+        let operations =
+            store.txn().delete(store.list("/mail/order").unwrap()[0].key()).into_operations().unwrap();
+        let removal = split(&store.view(), operations, "", usize::MAX).remove(0);
+
+        let _claim = queue.claim().wait().unwrap();
+        assert!(matches!(store.engine().write(removal), Err(Error::CompareFailed { .. })));
     }
 
     #[test]

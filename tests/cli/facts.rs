@@ -366,3 +366,15 @@ fn a_restore_that_raises_the_index_succeeds_with_secrets_and_without_settings() 
     old.store.create_in_order("/log", "line").unwrap();
     assert_masked(&Site::new().good(&format!("{} /", old.backup())));
 }
+
+#[test]
+fn the_marks_of_a_table_mask_an_entry_that_was_renamed_in_the_file() {
+    let site = Site::new();
+    let file = "[_secrets]\ntoken = \"\"\n[renamed]\ntoken = \"hunter2\"\nurl = \"https://example.com\"\n";
+    let (code, out, err) = site.run("import --yes --format toml /hooks -", file);
+    let shown = out + &err;
+    assert!(
+        code == 0 && shown.contains("example.com") && !shown.contains("hunter2") && !shown.contains("%5F"),
+        "{shown}"
+    );
+}

@@ -63,7 +63,7 @@ pub struct RebuiltNode {
     /// `None` if there was no node. Files that are kept alive are left out, and so are the files with a TTL whose earlier
     /// state is forgotten.
     pub node: Option<Node>,
-    /// Whether a file with a TTL is left out that existed then and exists now, and has been edited in between.
+    /// Whether a file with a TTL is left out that exists now, and may have had another value then.
     pub lacks_edited_file: bool,
 }
 
@@ -91,7 +91,7 @@ impl LaterChanges {
         };
         let uncertain: Vec<&Node> = all.filter(is_uncertain).collect();
         let is_edited_file = |node: &&Node| {
-            node.created() <= index
+            (node.created() <= index || !node.is_dir() && self.forgotten.may_have_overwritten(node))
                 && !node.is_kept_alive()
                 && root.descendant(node.key()).is_some_and(|current| !current.is_kept_alive())
         };

@@ -76,6 +76,20 @@ pub(super) fn without_secret(store: &WeakStore, entry: &Node, error: Error) -> E
     error
 }
 
+/// Whether the key at `path` lies in a secret field of a table. `has_mark` tells whether a mark exists at a path.
+#[cfg(feature = "client")]
+pub(crate) fn is_marked(path: &str, has_mark: impl Fn(&str) -> bool) -> bool {
+    let names = Vec::from_iter(key::parts(path));
+    let mut dir = String::new();
+    names.iter().enumerate().any(|(depth, entry)| {
+        let mut marks = once(&WHOLE_ENTRY).chain(names.get(depth + 1));
+        let is_marked = *entry != SECRET_MARKS_NAME
+            && marks.any(|name| has_mark(&format!("{dir}/{SECRET_MARKS_NAME}/{name}")));
+        dir.extend(["/", entry]);
+        is_marked
+    })
+}
+
 /// Returns the patterns of the secret keys of the table `dir`, in which `*` matches any name.
 pub(crate) fn patterns(dir: &Node) -> impl Iterator<Item = Key> {
     let marks = dir.child(SECRET_MARKS_NAME).into_iter().flat_map(Node::children);

@@ -157,3 +157,32 @@ fn a_revert_restores_what_it_knows_after_many_keys_with_a_ttl() {
     assert_eq!(store.get_as("/shop/app/port").unwrap(), Some(2), "a refused revert changes nothing");
     assert_eq!(store.revert("/shop/app", good).wait().unwrap().len(), 1);
 }
+
+#[test]
+fn a_revert_is_refused_if_it_has_forgotten_what_a_plain_set_has_replaced() {
+    let store = builder().open().unwrap();
+    let set =
+        |number: usize, value| store.put(format!("/app/{number}")).value(value).ttl(TTL).send().unwrap();
+    let good = (0..300).map(|number| set(number, 0).index()).max().unwrap();
+    (1..2_400).for_each(|number| drop(set(number % 300, number)));
+    assert!(matches!(store.revert("/app", good).wait(), Err(Error::HistoryGone { .. })));
+}
+
+#[test]
+fn settings_start_with_their_last_values_long_after_a_required_key_has_expired() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        port: u16,
+    }
+    let store = Store::builder().history(5).open().unwrap();
+    let port = || store.put("/app/port").value(80);
+    store.set("/app/name", "web").unwrap();
+    port().ttl(TTL).send().unwrap();
+    let running = store.settings::<App>("/app").start().wait().unwrap();
+    port().ttl(std::time::Duration::from_millis(1)).send().unwrap();
+    crate::support::wait_until("the settings miss their key", || running.problem().is_some());
+    store.latest().wait().unwrap();
+    (0..50).for_each(|number| drop(store.set("/other", number).unwrap()));
+
+    assert_eq!(store.settings::<App>("/app").start().wait().unwrap().load().port, 80);
+}

@@ -379,8 +379,8 @@ pub(super) fn assert_roles(store: &Store) {
     for class in [Class::Data, Class::KeptAlive, Class::Queue] {
         for key in Files::of(store, class).0.keys() {
             let expected = if key.contains("/workers/") { Class::KeptAlive } else { class };
-            // The fields of a task belong to the queue because the task does.
-            let depth = if class == Class::Queue { 5 } else { usize::MAX };
+            // A key belongs to a queue because the directory of its part does.
+            let depth = if expected == Class::Queue { 4 } else { usize::MAX };
             let key = Vec::from_iter(key.split('/').take(depth)).join("/");
             assert_eq!(kind_with_role(role_of(&store.get(&key).unwrap())).class(), expected, "{key}");
         }

@@ -21,6 +21,7 @@ use crate::cli::terminal::{self, list};
 use crate::cli::unrecorded;
 use crate::settings::Outline;
 use crate::state::tree::v3::OWN_VALUE;
+use crate::typed::table::secret_marks;
 use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
 /// Maps each key that expires to its remaining TTL in seconds.
@@ -197,7 +198,7 @@ impl ImportPlan {
         Ok(plan)
     }
 
-    /// Keeps masked values masked. A change is secret if the file marks its key in `marked`, if it replaces a secret, or
+    /// Keeps masked values masked. A change is secret if the file marks its key or its table's field, if it replaces a secret, or
     /// if it writes a value that is masked somewhere in `stored`, as the rename of a key does.
     pub(crate) fn keep_secrets(
         &mut self,
@@ -216,9 +217,15 @@ impl ImportPlan {
             }
         }
 
+        let is_mark = |key: &str| key.rsplit('/').nth(1) == Some(SECRET_MARKS_NAME);
+        let marks = BTreeSet::from_iter(
+            self.steps.iter().filter(|step| is_mark(&step.key)).map(|step| step.key.clone()),
+        );
         for step in self.steps.iter_mut().filter(|step| !step.is_dir) {
+            let is_marked = marked.contains(&step.key)
+                || !marks.is_empty() && secret_marks::is_marked(&step.key, |mark| marks.contains(mark));
             let has_masked_value = step.after.as_deref().is_some_and(|value| values.contains(value));
-            step.is_secret = marked.contains(&step.key) || keys.contains(&step.key) || has_masked_value;
+            step.is_secret = is_marked || keys.contains(&step.key) || has_masked_value;
         }
     }
 
@@ -243,7 +250,8 @@ impl ImportPlan {
         }
 
         let prefix_len = key.trim_end_matches('/').len();
-        let is_hidden = |name: &str| is_hidden(name) && !is_settings_record(name);
+        let is_hidden =
+            |name: &str| is_hidden(name) && !is_settings_record(name) && name != SECRET_MARKS_NAME;
         let mut hidden = Vec::new();
         for step in &self.steps {
             if step.precondition == Precondition::Absent && step.key[prefix_len..].split('/').any(is_hidden) {

@@ -11,6 +11,7 @@ use crate::settings::reports::keys::KeyReport;
 use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::record;
 use crate::settings::reports::summary::MirrorSummary;
+use crate::state::tree::is_permanent;
 use crate::store::Store;
 
 /// Handles a mirror's request for a fallback plan.
@@ -92,11 +93,13 @@ pub(in crate::settings) fn plan_with(
     plan(request, kind, fleet, &history)
 }
 
-/// Whether the state `saved` has a key that is missing when the edit log rebuilds that state.
+/// Whether the state `saved` has a key whose end the listed edits may not show, because it expires or was kept alive.
 fn has_unlogged_key(store: &Store, dir: &Key, saved: &SavedState) -> bool {
     let (Some(whole), Ok(rebuilt)) = (record::load_saved(store, dir, saved), store.get_at(dir, saved.index))
     else {
         return false;
     };
-    files(&whole).any(|file| rebuilt.as_ref().is_none_or(|rebuilt| file_at(rebuilt, file.key()).is_none()))
+    files(&whole).any(|file| {
+        !rebuilt.as_ref().and_then(|rebuilt| file_at(rebuilt, file.key())).is_some_and(is_permanent)
+    })
 }

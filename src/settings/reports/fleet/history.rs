@@ -117,7 +117,7 @@ impl DirectoryHistory {
 
     /// Builds the directory's history from two sources: `logged`, which lists all edits of `dir` in the edit
     /// log after the index `logged_since`, and the watch history of `store`. The watch history supplies
-    /// changes to keys with a TTL, which the edit log omits, and is the only source if the edit log is
+    /// expiries and the changes of keys that are kept alive, which are no edits, and is the only source if the edit log is
     /// disabled.
     fn with_edits(store: &Store, dir: &Key, logged: Vec<Edit>, logged_since: Index, until: Index) -> Self {
         let (view, history) = store.view_with_history(Index::default());

@@ -62,7 +62,12 @@ impl EditLog {
         let mut output = EditWriter { write, fields: Vec::new() };
         match format {
             EditFormat::OneList => {
+                // A gap can end within an edit, but this format has to begin between two.
                 let oldest = self.oldest();
+                let first = self.records(LAST_INDEX).take_while(|record| record.index > oldest).last();
+                let oldest = first
+                    .filter(|first| first.first_change().index() <= oldest)
+                    .map_or(oldest, |first| first.index);
                 output.put(&(oldest, false));
                 let complete = self.records(LAST_INDEX).take_while(|record| record.index > oldest);
                 let records = Vec::from_iter(complete.filter(|record| !record.is_expiring()));
@@ -95,7 +100,11 @@ impl EditLog {
         Self::decode_as(EditFormat::Lanes, bytes, index)
     }
 
-    fn decode_as(format: EditFormat, mut bytes: &[u8], index: Index) -> Result<Self, TreeDecodeError> {
+    pub(super) fn decode_as(
+        format: EditFormat,
+        mut bytes: &[u8],
+        index: Index,
+    ) -> Result<Self, TreeDecodeError> {
         let mut all_at_once = |buffer: &mut Vec<u8>| {
             let block = std::mem::take(&mut bytes);
             buffer.extend_from_slice(block);

@@ -116,6 +116,11 @@ impl ForgottenKeys {
         !node.is_dir() && node.deadline().is_some() && self.gaps.has_around(node.key(), false, |_| true)
     }
 
+    /// Whether the missing changes around the file `node` include overwrites, so that it may have replaced an earlier value.
+    pub(super) fn may_have_overwritten(&self, node: &Node) -> bool {
+        self.gaps.has_around(node.key(), false, |gap| gap.kind == ChangeKind::ExpiringValue)
+    }
+
     /// Returns the index after which no change is missing.
     pub(crate) fn complete_after(&self) -> Index {
         self.complete_after

@@ -112,3 +112,14 @@ fn format_1_is_read_with_its_spared_edits_and_knows_no_keys_with_a_ttl() {
     assert!(log.between(&dir, start, &root, LAST).unwrap().forgotten.contains(&session));
     assert!(!log.between(&dir, LAST, &root, LAST).unwrap().forgotten.contains(&session));
 }
+
+#[test]
+fn format_1_begins_between_two_edits_although_a_gap_ends_within_one() {
+    let mut log = three_edits();
+    log.plain.gaps.add_all_kinds("/d", Index::new(1));
+    log.plain.last_dropped = Index::new(1);
+
+    let bytes = in_format_1(&log);
+    let read = EditLog::decode_as(EditFormat::OneList, &bytes, LAST).unwrap();
+    assert_eq!((read.oldest(), read.edits(LAST, |_| true).count()), (Index::new(2), 2));
+}
