@@ -9,7 +9,7 @@ use super::keys::{ANY, KeyReport};
 use super::record::{RECORDS_DIR, StoredRecord};
 use super::summary::MirrorSummary;
 use crate::base::model::ids::Index;
-use crate::base::model::key::{self, Key};
+use crate::base::model::key::{self, Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
 use crate::store::{Store, View};
 use crate::typed::convert::names;
@@ -53,15 +53,16 @@ impl Outline {
         let Ok(key) = Key::parse(key) else { return outline };
         let log = store.engine().state().edits();
         let effects = log.known_between(Index::default(), Index::new(u64::MAX));
-        let nested =
-            effects.filter(|effect| effect.removed.is_some() && effect.change.key().is_nested_with(&key));
-        let removed = Vec::from_iter(nested.filter_map(|effect| effect.removed.clone()));
+        let removals = effects.filter(|effect| effect.change.action.is_removal());
+        let removed = removals.map(|effect| effect.removed.as_ref().unwrap_or(&effect.change.node));
+        let may_have_marks =
+            |top: &&Node| top.key().is_nested_with(&key) || top.key().contains(SECRET_MARKS_NAME);
+        let removed = Vec::from_iter(removed.filter(may_have_marks).cloned());
         drop(log);
 
-        let dirs = removed.iter().flat_map(|top| once(top).chain(top.descendants()));
-        outline
-            .secrets
-            .extend(dirs.flat_map(secret_marks::patterns).filter(|pattern| matches(pattern, &key)));
+        let nodes = removed.iter().flat_map(|top| once(top).chain(top.descendants_with_hidden()));
+        let patterns = nodes.filter_map(|node| secret_marks::pattern_of(node.key()));
+        outline.secrets.extend(patterns.filter(|pattern| matches(pattern, &key)));
         outline
     }
 

@@ -46,9 +46,7 @@ impl<'a> Undo<'a> {
         let mut undo = Self { edit, view, now, keys: BTreeMap::new(), deleted_parts: BTreeSet::new() };
 
         // Later entries of a table rely on the marks that its first secret has written.
-        let is_new_mark = |change: &Change| {
-            change.prev_node.is_none() && key::parent(change.key()).map(key::name) == Some(SECRET_MARKS_NAME)
-        };
+        let is_new_mark = |change: &Change| change.prev_node.is_none() && is_mark(change.key());
         for Effect { change, removed, .. } in effects.iter().filter(|effect| !is_new_mark(&effect.change)) {
             let keeps_directory =
                 change.prev_node.as_ref().is_some_and(Node::is_dir) && !removes_directory(change);
@@ -222,9 +220,10 @@ impl<'a> Undo<'a> {
                         && current.deadline().is_some() == after.deadline().is_some()
                         && !is_held
                 }
-                // A write of another key, such as a registration, may have created the directory again.
+                // A write of another key, such as a registration, may have created the directory again. A table
+                // writes the same marks again.
                 (Some(before), None, Some(current)) => {
-                    before.is_dir() && current.is_dir() && before.deadline().is_none()
+                    before.is_dir() && current.is_dir() && before.deadline().is_none() || is_mark(key)
                 }
             };
             if !is_unchanged {
@@ -290,12 +289,13 @@ impl<'a> Undo<'a> {
             if before.as_ref().is_some_and(|before| before.is_dir() == current.is_dir()) {
                 continue;
             }
-            // A binding describes the other keys, so it goes with them.
-            let mut rest = children(current).filter(|child| !deleted.contains(child.key())).peekable();
-            let binding = rest.next_if(|child| child.name() == BINDING_NAME && !child.is_dir());
-            if rest.peek().is_none() {
-                if let Some(binding) = binding {
-                    transaction = transaction.delete(binding.key());
+            // A binding and the marks of secrets describe the other keys, so they go with them.
+            let is_record =
+                |child: &Node| child.name() == if child.is_dir() { SECRET_MARKS_NAME } else { BINDING_NAME };
+            let rest = || children(current).filter(|child| !deleted.contains(child.key()));
+            if rest().all(is_record) {
+                for record in rest() {
+                    transaction = transaction.remove(record.key(), |delete| delete.recursive());
                 }
                 transaction =
                     transaction.remove(key, |delete| if current.is_dir() { delete.dir() } else { delete });
@@ -378,4 +378,9 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 /// Iterates over the children of `node`, including hidden ones.
 fn children(node: &Node) -> impl Iterator<Item = &Node> {
     node.entries().into_iter().flat_map(|children| children.iter())
+}
+
+/// Whether `key` declares a field of a table as secret.
+fn is_mark(key: &Key) -> bool {
+    key::parent(key).map(key::name) == Some(SECRET_MARKS_NAME)
 }

@@ -93,8 +93,14 @@ pub(crate) fn is_marked(path: &str, has_mark: impl Fn(&str) -> bool) -> bool {
 /// Returns the patterns of the secret keys of the table `dir`, in which `*` matches any name.
 pub(crate) fn patterns(dir: &Node) -> impl Iterator<Item = Key> {
     let marks = dir.child(SECRET_MARKS_NAME).into_iter().flat_map(Node::children);
-    marks.filter_map(|mark| {
-        let entries = dir.key().join("*").ok()?;
-        if mark.name() == WHOLE_ENTRY { Some(entries) } else { entries.join(mark.name()).ok() }
-    })
+    marks.filter_map(|mark| pattern_of(mark.key()))
+}
+
+/// Returns the pattern that `key` declares, if it is a mark.
+pub(crate) fn pattern_of(key: &Key) -> Option<Key> {
+    if key::parent(key).map(key::name) != Some(SECRET_MARKS_NAME) {
+        return None;
+    }
+    let entries = key.parent()?.parent()?.join("*").ok()?;
+    if key.name() == WHOLE_ENTRY { Some(entries) } else { entries.join(key.name()).ok() }
 }

@@ -470,8 +470,12 @@ impl ImportPlan {
             return true;
         };
 
-        let (records, children): (Vec<_>, Vec<_>) =
-            nodes.iter().partition(|child| !child.is_dir() && is_settings_record(name(&child.key)));
+        // These describe the other keys, so they go with them.
+        let is_record = |child: &StoredNode| match name(&child.key) {
+            SECRET_MARKS_NAME => true,
+            name => !child.is_dir() && is_settings_record(name),
+        };
+        let (records, children): (Vec<_>, Vec<_>) = nodes.iter().partition(|child| is_record(child));
         let mut becomes_empty = true;
         if node.is_queue() {
             self.kept_queues.push(node.key.clone());
@@ -483,7 +487,7 @@ impl ImportPlan {
             }
         }
         if becomes_empty {
-            records.into_iter().for_each(|record| self.remove_value(record));
+            records.into_iter().for_each(|record| self.remove_all(record));
             self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
         }
         becomes_empty

@@ -116,7 +116,7 @@ impl ImportPlan {
         Ok(())
     }
 
-    fn remove_all(&mut self, node: &StoredNode) {
+    pub(super) fn remove_all(&mut self, node: &StoredNode) {
         if node.is_dir() {
             node.children().iter().for_each(|child| self.remove_all(child));
             self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
