@@ -15,6 +15,9 @@ const KEYS_MAX: usize = 1_024;
 /// The gaps below a directory are merged only if at least this many keys have some.
 const MERGED_KEYS_MIN: usize = 16;
 
+/// Each dropped edit is looked up. Comparing its key with this many others is quicker than a lookup of each of its ancestors.
+const COMPARED_KEYS_MAX: usize = 8;
+
 /// The changes of one kind in one part of the tree may be missing up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Gap {
@@ -49,19 +52,24 @@ impl Gaps {
     }
 
     /// Whether a gap accounts for `change`, which belongs to the edit `index`.
+    #[inline]
     pub(super) fn covers(&self, RecordedChange { effect, kind }: &RecordedChange, index: Index) -> bool {
         let node = &effect.change.node;
         self.has_around(node.key(), node.is_dir(), |gap| gap.kind == *kind && index <= gap.until)
     }
 
     /// Whether the node at `path` lies in a gap that `is_wanted` accepts.
+    #[inline]
     pub(super) fn has_around(&self, path: &str, is_dir: bool, is_wanted: impl Fn(&Gap) -> bool) -> bool {
-        let has_gap = |path: &str, may_be_shallow: bool| {
-            let mut gaps = self.0.get(path).into_iter().flatten();
-            gaps.any(|gap| (may_be_shallow || !gap.is_shallow) && is_wanted(gap))
+        let applies = |key: &str, gaps: &[Gap]| {
+            let may_be_shallow = || !is_dir && key::parent(path) == Some(key);
+            gaps.iter().any(|gap| is_wanted(gap) && (!gap.is_shallow || may_be_shallow()))
         };
-        ancestors(path).enumerate().any(|(distance, dir)| has_gap(dir, distance == 0 && !is_dir))
-            || has_gap(path, false)
+        if self.0.len() <= COMPARED_KEYS_MAX {
+            let is_around = |key: &str| path == key || key::below(path, key).is_some();
+            return self.0.iter().any(|(key, gaps)| is_around(key) && applies(key, gaps));
+        }
+        ancestors(path).chain([path]).any(|key| self.0.get(key).is_some_and(|gaps| applies(key, gaps)))
     }
 
     /// Iterates over the gaps that may hide changes at or below `key`, or the removal of a directory above it.

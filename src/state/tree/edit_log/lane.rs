@@ -30,7 +30,11 @@ const PLACE_EDITS_MIN: usize = 16;
 /// A busy place keeps its newest edits up to this fraction of the budget, because it may be quiet from now on.
 const KEPT_DIVISOR: usize = 32;
 
-/// A place that is busy with plain writes gets a gap for this many further rounds of the recent edits. Grouping the edits
+/// A place with this many spared edits, and as many among the newest ones, is still busy. It gets a gap even if the budget
+/// does not need that yet, because its edits would soon exceed the budget again.
+const STILL_BUSY_EDITS_MIN: usize = 8;
+
+/// A place that is still busy with plain writes gets a gap for this many further rounds of the recent edits. Grouping the edits
 /// in each round would make a `set` measurably slower.
 const PLAIN_ROUNDS_AHEAD: u64 = 4;
 
@@ -199,7 +203,8 @@ impl Lane {
         self.gaps.limit();
     }
 
-    /// Gives the busiest places gaps, until a quarter of the budget is free. At least one spared edit is dropped.
+    /// Gives the busiest places gaps, until a quarter of the budget is free, and also all that are still busy. At least one
+    /// spared edit is dropped.
     fn thin_out(&mut self, budget: Budget) {
         // The newest edits tell which places are busy now. Each stands for many of the recent edits.
         let mut sample_cost = 0;
@@ -226,8 +231,11 @@ impl Lane {
 
         let mut spared_cost: usize = (0..spared_count).map(cost).sum();
         for (place, members) in order.into_iter().map(|(.., number)| &places[number]) {
-            if spared_cost <= budget.edits / 4 * 3 {
-                break;
+            let (spared, sampled) =
+                members.split_at(members.partition_point(|&position| position < spared_count));
+            let is_still_busy = spared.len().min(sampled.len()) >= STILL_BUSY_EDITS_MIN;
+            if spared_cost <= budget.edits / 4 * 3 && !is_still_busy {
+                continue;
             }
             let total: usize = members.iter().map(|&position| cost(position)).sum();
             let mut kept_cost = 0;
@@ -235,11 +243,12 @@ impl Lane {
                 kept_cost += cost(position);
                 kept_cost <= (total / 2).min(budget.edits / KEPT_DIVISOR)
             });
-            let dropped = &members[..members.len() - kept.count()];
+            // The gap of a place that is still busy reaches into the sample, and so covers the recent edits before it.
+            let kept_count = if is_still_busy { kept.count().min(sampled.len() / 2) } else { kept.count() };
+            let dropped = &members[..members.len() - kept_count];
 
             let mut until = records[dropped[dropped.len() - 1]].index;
-            let sampled = members.len() - members.partition_point(|&position| position < spared_count);
-            if self.kind == LaneKind::Plain && sampled >= PLACE_EDITS_MIN {
+            if self.kind == LaneKind::Plain && (is_still_busy || sampled.len() >= PLACE_EDITS_MIN) {
                 let round = until.get().saturating_sub(self.last_dropped.get());
                 until = Index::new(until.get().saturating_add(round.saturating_mul(PLAIN_ROUNDS_AHEAD)));
             }

@@ -184,6 +184,7 @@ impl EditLog {
     }
 
     /// Drops the oldest edits until the log fits its limits.
+    #[inline]
     fn trim(&mut self) {
         let limits = self.limits;
         self.plain.trim(limits, limits.bytes);

@@ -34,6 +34,7 @@ impl ChangeKind {
         matches!(self, Self::Expiring | Self::ExpiringValue)
     }
 
+    #[inline]
     fn of(Effect { change, removed, .. }: &Effect) -> Self {
         let nodes = || written_node(change).into_iter().chain(&change.prev_node);
         let has_permanent_content =
@@ -72,6 +73,7 @@ pub(super) struct EditRecord {
 impl EditRecord {
     /// Returns `None` if there are no `effects`. If a deleted directory takes the edit beyond `bytes_max`, the directory's
     /// content is dropped, so that this one deletion cannot be undone.
+    #[inline]
     pub(super) fn new(
         effects: impl Iterator<Item = Effect>,
         attribution: Arc<Attribution>,
@@ -89,7 +91,9 @@ impl EditRecord {
             RecordedChange { kind: ChangeKind::of(&effect), effect }
         });
         let first = changes.next()?;
-        let rest: Box<[RecordedChange]> = changes.collect();
+        // Most edits have one change, and even an empty `collect` is measurable in a `set`.
+        let rest: Box<[RecordedChange]> =
+            changes.next().map_or_default(|second| once(second).chain(changes).collect());
 
         let index = rest.last().unwrap_or(&first).effect.change.index();
         let mut record = Self { first, rest, attribution, index, bytes };
@@ -172,6 +176,7 @@ pub(super) fn edit_effects(effects: &[Effect]) -> impl Iterator<Item = Effect> {
 
 /// Whether the effect belongs in the edit log, because it writes, replaces or deletes data, with or without a TTL.
 /// Renewals and changes to the store's internal data in `/_spinney` are excluded.
+#[inline]
 pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
     let touches_data = written_node(change).is_some_and(is_data)
         || change.prev_node.as_ref().is_some_and(is_data)
