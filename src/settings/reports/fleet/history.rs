@@ -19,7 +19,7 @@
 //!   older index precedes the deletion. A settings record with the old values is then used only if a running
 //!   replica reports exactly the record's index. A replica with such an old index may also have seen the
 //!   directory missing, so while it runs, another replica may start with the defaults.
-//! - The edit log omits keys with a TTL or a lease. If the directory is known to have had such a key, only
+//! - The listed edits omit expiries and leases. If the directory is known to have had a key with a TTL or a lease, only
 //!   the states that the watch history covers are rebuilt. An earlier write of such a key is inferred from the
 //!   index of its node, which a renewal changes too. So a replica that refuses an edit reports the last index at which the
 //!   store had its values.
@@ -44,8 +44,7 @@ pub(crate) struct DirectoryHistory {
     /// `edits` lists all edits of permanent keys after this store index. Earlier edits were not loaded, or
     /// the store's history no longer contains them.
     pub(crate) known_since: Index,
-    /// The oldest index whose state the watch history can rebuild. Unlike the edit log, it covers keys with a
-    /// TTL.
+    /// The oldest index whose state the watch history can rebuild. Unlike the listed edits, it covers expiries.
     pub(crate) watched_since: Index,
     /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
     pub(crate) has_ttl_keys: bool,
@@ -106,7 +105,8 @@ impl DirectoryHistory {
             let is_early_enough = edit.index <= from;
             logged.push(edit);
             if is_early_enough {
-                logged_since = previous;
+                // An edit of a key with a TTL can outlast later edits of other keys.
+                logged_since = previous.max(log.oldest_for(dir));
                 break;
             }
         }
