@@ -126,8 +126,9 @@ test("a rename that another client has imitated is a conflict", async (t) => {
   await see(page.getByRole("dialog"), "/rr/b already exists.");
 });
 
-test("the review says that the history omits a key with a TTL, and nothing points there", async (t) => {
+test("the review says that the history omits a key that is kept alive", async (t) => {
   await store.txn([{ set: "/session", value: "1", ttl: 900 }]);
+  await store.call("PUT", "v2/keys/session?refresh=true&prevExist=true&ttl=900");
   const page = await open(t, "keys/session");
   await see(page, "Expires in");
   assert.equal(await page.getByRole("link", { name: "Show history" }).count(), 0);
@@ -137,7 +138,8 @@ test("the review says that the history omits a key with a TTL, and nothing point
   await see(page, "The history will not record this write or its note.");
   await Promise.all([page.waitForResponse(/\/edits\/session/), button(page, "Save").click()]);
   await see(page, "This key does not exist");
-  assert.equal(await page.getByRole("link", { name: "its history" }).count(), 0);
+  // Only the creation, which came before the first renewal, is an edit.
+  assert.equal((await store.call("GET", "spinney/v1/edits/session")).edits.length, 1);
 });
 
 test("a note outlasts its dialog, but not its edits", async (t) => {

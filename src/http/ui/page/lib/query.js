@@ -25,7 +25,7 @@ class Query {
   /** A change of this key, or of a key above or below it, makes the result stale. Empty if there is none. */
   watchedKey = "";
 
-  /** Whether only edits make the result stale, and changes of keys with a TTL do not. */
+  /** Whether only edits make the result stale, and changes of keys that are kept alive do not. */
   isEditsOnly = false;
 
   /**

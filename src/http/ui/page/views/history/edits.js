@@ -41,7 +41,7 @@ function timeline(key, { edits, more: hasOlder }, paging) {
   const hasNewer = pageStarts.length > 0;
   if (edits.length === 0 && !hasNewer) {
     return emptyState("clock", "No edits to show",
-      "The history contains only recent edits, and does not include keys with a TTL.");
+      "The history contains only recent edits, and does not include keys that a process keeps alive.");
   }
 
   const showNewer = () => setState(paging, { pageStarts: pageStarts.slice(0, -1) });

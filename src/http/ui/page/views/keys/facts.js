@@ -36,9 +36,8 @@ export function nodeFacts(listing) {
 function lastEdit({ node, edit }) {
   if (!node.modified) return undefined;
 
-  // The history leaves out files with a TTL or a lease.
-  const isRecorded = node.dir || !(node.expires || node.lease);
-  const link = isRecorded && h("a", { href: viewUrl("history", node.key) }, "Show history");
+  // The history leaves out the keys that a process keeps alive.
+  const link = !node.leased && h("a", { href: viewUrl("history", node.key) }, "Show history");
   const event = node.dir ? "Created" : "Changed";
   if (!edit) return [h("span", `${event} at index ${node.modified}, time and author unknown`), link];
 
