@@ -52,7 +52,8 @@ export function dangersOf(review, intent = {}) {
   }
   const queues = review.queues_left_alone ?? [];
   if (queues.length > 0) {
-    dangers.push(notice("info", `${formatCount(queues.length, "queue is", "queues are")} left alone: ${queues.slice(0, 3).join(", ")}`,
+    const count = formatCount(queues.length, "queue is", "queues are");
+    dangers.push(notice("info", `${count} left alone: ${queues.slice(0, 3).join(", ")}`,
       "To bring back the tasks of a queue, revert its own directory."));
   }
   if (transactions > 1) {
