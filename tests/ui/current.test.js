@@ -101,11 +101,13 @@ test("the history loads a large edit by page, and heartbeats do not reload it", 
   /** @type {string[]} */
   const requests = [];
   page.on("request", (request) => requests.push(request.url()));
+  await store.call("POST", "v3/lease/grant", { ID: 9, TTL: 600 });
   for (const name of ["beat-1", "beat-2", "beat-3"]) {
-    await store.txn([{ set: `/${name}`, value: "up", ttl: 600 }]);
+    await store.call("POST", "v3/kv/put", { key: btoa(`/${name}`), value: btoa("up"), lease: 9 });
     await see(page.getByRole("tree"), name);
   }
   assert.deepEqual(requests.filter((url) => /\/v1\/(edits|history)/.test(url)), []);
+  await store.call("POST", "v3/lease/revoke", { ID: 9 });
 });
 
 test("the view and the command list the locks, elections and leases of v3", async (t) => {
