@@ -12,7 +12,8 @@ use spinney::internals::entry::{Entry, Membership, Payload};
 use spinney::internals::lineage::{EntryMark, Lineage};
 use spinney::internals::replica::{Replica, Revisions};
 use spinney::internals::tree::{Effect, Tree, v3};
-use spinney::{Change, Index};
+use spinney::internals::{has_facts, is_kept_alive};
+use spinney::{Change, Index, Node};
 
 /// The state that a member must have after each committed entry.
 #[derive(Default)]
@@ -80,7 +81,7 @@ impl ExpectedState {
         }
 
         let changes = effects.iter().map(|effect| &effect.change);
-        self.changes.extend(changes.filter(|change| !change.refresh).cloned());
+        self.changes.extend(changes.filter(|change| is_in_history(change)).cloned());
         self.revisions.record(effects, tree.revision());
         self.summaries.insert(entry.id.index, Summary::new(tree, &self.proposals));
     }
@@ -165,6 +166,12 @@ impl ExpectedState {
         let is_right = own == expected || history.dropped.iter().any(|(_, revision)| begins_at(*revision));
         check!(members_have_equal_state, is_right, "wrong v3 history up to revision {last}");
     }
+}
+
+/// The history has no renewals, except the one from which a key counts as kept alive. Mirrors learn that fact from it.
+fn is_in_history(change: &Change) -> bool {
+    let is_marked = |node: &Node| has_facts(node) && is_kept_alive(node);
+    !change.refresh || is_marked(&change.node) && !change.prev_node.as_ref().is_some_and(is_marked)
 }
 
 impl Summary {
