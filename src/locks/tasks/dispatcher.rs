@@ -130,7 +130,11 @@ impl Dispatcher {
 
     /// Follows a claim that the local tree has applied, until [`Dispatcher::forget_claim`].
     pub(super) fn follow_claim(self: &Arc<Self>, worker: &Key, ticket: &Key, record: ClaimRecord) {
-        self.state.lock().held.insert(worker.clone(), (ticket.clone(), record));
+        let mut state = self.state.lock();
+        state.held.insert(worker.clone(), (ticket.clone(), record));
+        state.matcher.note_holder(record.token);
+        drop(state);
+
         // The callback may have missed a change just after the claim.
         if !self.layout.view(self.store.view().root()).has_claim(ticket.name(), record) {
             self.end_void_claims();
@@ -139,7 +143,10 @@ impl Dispatcher {
 
     pub(super) fn forget_claim(&self, worker: &Key) {
         if self.store.engine().check_process().is_ok() {
-            self.state.lock().held.remove(worker);
+            let mut state = self.state.lock();
+            if let Some((_, record)) = state.held.remove(worker) {
+                state.matcher.forget_holder(record.token);
+            }
         }
     }
 

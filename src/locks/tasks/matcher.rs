@@ -15,6 +15,8 @@ use crate::base::node::Node;
 pub(super) struct Matcher {
     /// The tickets whose entries this store cannot decode, each with that entry. Another version may be able to.
     unreadable: BTreeMap<String, Option<Node>>,
+    /// The workers of this store that hold a claim. They wait for no task, even if another writer has removed that claim.
+    holders: BTreeSet<Index>,
     /// The workers that had a task at the last tick.
     paired_at_tick: BTreeSet<Index>,
     /// The workers that have left their task for a whole tick, because they are dead, frozen or no longer polled.
@@ -28,6 +30,7 @@ impl Matcher {
     pub(super) fn pairs<'a>(&self, queue: &QueueView<'a>) -> impl Iterator<Item = (Index, &'a Node)> {
         let claims = Vec::from_iter(queue.claims());
         let mut claimants = Vec::from_iter(claims.iter().map(|(_, record)| record.token));
+        claimants.extend(&self.holders);
         claimants.sort_unstable();
         let waiting = queue
             .workers()
@@ -63,6 +66,15 @@ impl Matcher {
         self.paired_at_tick.remove(&token);
         let (worker, ticket) = self.pairs(queue).find(|(worker, _)| *worker >= token)?;
         (worker == token).then(|| queue.free_task(ticket))
+    }
+
+    /// Gives the worker with `token` no task, until [`Matcher::forget_holder`].
+    pub(super) fn note_holder(&mut self, token: Index) {
+        self.holders.insert(token);
+    }
+
+    pub(super) fn forget_holder(&mut self, token: Index) {
+        self.holders.remove(&token);
     }
 
     /// Skips `task` until its entry changes.

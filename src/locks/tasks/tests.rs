@@ -259,6 +259,21 @@ fn each_task_is_finished_exactly_once(seeds: u64) {
 quick_and_long!(each_task_is_finished_exactly_once, 30, 1_000);
 
 #[test]
+fn the_holder_of_a_removed_claim_keeps_no_task_from_the_next_worker() {
+    let mut model = Model::new();
+    (0..2).for_each(|_| model.push());
+    let holder = model.add_worker(1);
+    model.run_worker(holder);
+    model.apply(0);
+    model.processes[1].0.note_holder(holder);
+    model.store.remove(&model.queue.shared.layout.claims).recursive().send().unwrap();
+
+    let next = model.add_worker(1);
+    model.run_worker(next);
+    assert_eq!(model.in_flight[0].task, 1);
+}
+
+#[test]
 fn without_faults_no_claim_conflicts_however_stale_the_views_are() {
     for seed in 0..20 {
         let mut random = Random::new(seed);
