@@ -256,9 +256,23 @@ pub(crate) fn parent(path: &str) -> Option<&str> {
     }
 }
 
+/// Each write calls this several times, so it examines eight bytes at once.
 #[inline]
 fn last_slash(path: &str) -> Option<usize> {
-    path.bytes().rposition(|byte| byte == b'/')
+    const SLASHES: u64 = u64::from_le_bytes([b'/'; 8]);
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
+
+    let mut rest = path.as_bytes();
+    while let Some((before, word)) = rest.split_last_chunk() {
+        // A slash becomes a zero byte, and only a zero byte gets its highest bit set.
+        let word = u64::from_le_bytes(*word) ^ SLASHES;
+        let slashes = !(((word & LOW_BITS) + LOW_BITS) | word | LOW_BITS);
+        if let Some(bit) = slashes.checked_ilog2() {
+            return Some(before.len() + bit as usize / 8);
+        }
+        rest = before;
+    }
+    rest.iter().rposition(|&byte| byte == b'/')
 }
 
 /// Returns `path` relative to `directory`, or `None` if it is not below it. For example, `/a/b/c` relative to
@@ -466,6 +480,20 @@ impl<'de> Deserialize<'de> for Key {
 mod tests {
     use super::*;
     use crate::base::model::codec;
+
+    #[test]
+    fn the_last_slash_is_found_at_any_position_and_beside_any_character() {
+        for filler in ["a", ".", "0", "\u{7f}", "\u{af}", "/"] {
+            for before in 0..20 {
+                for after in 0..20 {
+                    for middle in ["/", ""] {
+                        let path = [&filler.repeat(before), middle, &filler.repeat(after)].concat();
+                        assert_eq!(last_slash(&path), path.rfind('/'), "{path}");
+                    }
+                }
+            }
+        }
+    }
 
     #[test]
     fn keys_are_parsed_like_in_etcd() {

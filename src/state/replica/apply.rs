@@ -379,7 +379,8 @@ impl Applier {
     /// Adds the batch's changes to the edit log. This must happen before they are published to the watchers,
     /// because readers of the edit log assume that it is at least as recent as the watchers' history.
     fn record_edits(&mut self, state: &StateMachine) {
-        if self.effects.iter().any(is_edit) {
+        // Renewals skip the lock.
+        if self.effects.iter().any(|effect| !effect.change.refresh || is_edit(effect)) {
             let mut log = state.edits();
             let mut start = 0;
             for (own, attribution) in &mut self.attributions {

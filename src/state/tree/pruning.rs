@@ -25,6 +25,7 @@ impl Tree {
     }
 
     /// Removes the implicit directories that `effects[start..]` have emptied by removing a file with a TTL.
+    #[inline]
     pub(super) fn prune_after_leases(&mut self, effects: &mut Vec<Effect>, start: usize) {
         for position in start..effects.len() {
             let change = &effects[position].change;

@@ -45,6 +45,7 @@ impl Timers {
 
     /// Removes some of the timers that are due by `now`, and appends them to `due`. Returns false once none
     /// are left. See [`Wheel::take_due`].
+    #[inline]
     pub(super) fn take_due(
         &mut self,
         now: Timestamp,

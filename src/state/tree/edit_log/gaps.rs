@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
-use serde::{Deserialize, Serialize};
+use foldhash::HashMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::record::{ChangeKind, RecordedChange};
+use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 
@@ -14,9 +16,6 @@ const KEYS_MAX: usize = 1_024;
 
 /// The gaps below a directory are merged only if at least this many keys have some.
 const MERGED_KEYS_MIN: usize = 16;
-
-/// Each dropped edit is looked up. Comparing its key with this many others is quicker than a lookup of each of its ancestors.
-const COMPARED_KEYS_MAX: usize = 8;
 
 /// The changes of one kind in one part of the tree may be missing up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,9 +27,16 @@ pub(super) struct Gap {
     pub(super) until: Index,
 }
 
-/// The gaps at each key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Gaps(BTreeMap<Key, Vec<Gap>>);
+/// The gaps at each key. This is a hash map, because each write to a full log looks up the edit that it pushes out.
+/// Nothing may depend on the order of the keys, which differs between processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(super) struct Gaps(HashMap<Key, Vec<Gap>>);
+
+impl Serialize for Gaps {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(sorted(&self.0))
+    }
+}
 
 impl Gaps {
     pub(super) fn add(&mut self, path: &str, gap: Gap) {
@@ -61,15 +67,13 @@ impl Gaps {
     /// Whether the node at `path` lies in a gap that `is_wanted` accepts.
     #[inline]
     pub(super) fn has_around(&self, path: &str, is_dir: bool, is_wanted: impl Fn(&Gap) -> bool) -> bool {
-        let applies = |key: &str, gaps: &[Gap]| {
-            let may_be_shallow = || !is_dir && key::parent(path) == Some(key);
-            gaps.iter().any(|gap| is_wanted(gap) && (!gap.is_shallow || may_be_shallow()))
+        let has_at = |key: &str, includes_shallow: bool| {
+            let applies = |gap: &Gap| is_wanted(gap) && (includes_shallow || !gap.is_shallow);
+            self.0.get(key).is_some_and(|gaps| gaps.iter().any(applies))
         };
-        if self.0.len() <= COMPARED_KEYS_MAX {
-            let is_around = |key: &str| path == key || key::below(path, key).is_some();
-            return self.0.iter().any(|(key, gaps)| is_around(key) && applies(key, gaps));
-        }
-        ancestors(path).chain([path]).any(|key| self.0.get(key).is_some_and(|gaps| applies(key, gaps)))
+        // Most gaps are at the parent.
+        let Some(parent) = key::parent(path) else { return has_at(path, false) };
+        has_at(parent, !is_dir) || has_at(path, false) || ancestors(parent).any(|dir| has_at(dir, false))
     }
 
     /// Iterates over the gaps that may hide changes at or below `key`, or the removal of a directory above it.
@@ -84,11 +88,11 @@ impl Gaps {
     pub(super) fn limit(&mut self) {
         while self.0.len() > KEYS_MAX {
             let crowded = self.crowded_directories();
-            for (key, gaps) in std::mem::take(&mut self.0) {
-                let merged = ancestors(&key).find(|dir| crowded.contains(*dir));
-                for gap in gaps {
+            for (key, gaps) in sorted(&std::mem::take(&mut self.0)) {
+                let merged = ancestors(key).find(|dir| crowded.contains(*dir));
+                for &gap in gaps {
                     self.add(
-                        merged.unwrap_or(&key),
+                        merged.unwrap_or(key),
                         Gap { is_shallow: gap.is_shallow && merged.is_none(), ..gap },
                     );
                 }
@@ -106,6 +110,12 @@ impl Gaps {
         let parents = BTreeSet::from_iter(counts.keys().filter_map(|dir| key::parent(dir)));
         counts.keys().filter(|dir| !parents.contains(*dir)).map(|dir| Key::from_canonical(dir)).collect()
     }
+}
+
+fn sorted(gaps: &HashMap<Key, Vec<Gap>>) -> Vec<(&Key, &Vec<Gap>)> {
+    let mut entries = Vec::from_iter(gaps);
+    sort::by_key(&mut entries, |(key, _)| *key);
+    entries
 }
 
 /// Iterates over the directories above `path`, upwards.

@@ -9,6 +9,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
+use foldhash::HashMap;
+
 use super::EditLimits;
 use super::gaps::{Gap, Gaps};
 use super::record::{ChangeKind, EditRecord, RecordedChange};
@@ -61,14 +63,14 @@ pub(super) struct Lane {
 }
 
 /// The changes of one kind in one part of the tree. A place sorts after the wider places that contain it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Place<'a> {
     kind: ChangeKind,
     path: &'a str,
     reach: Reach,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Reach {
     /// A directory, and everything below it.
     Subtree,
@@ -159,23 +161,25 @@ impl Lane {
     /// Drops the oldest edits until the recent ones fit into `limits.edits` and `bytes_max`.
     #[inline]
     pub(super) fn trim(&mut self, limits: EditLimits, bytes_max: usize) {
-        while (self.recent.len() > limits.edits || self.recent_bytes > bytes_max)
-            && let Some(dropped) = self.recent.pop_front()
-        {
-            self.recent_bytes -= dropped.bytes;
-            self.last_dropped = dropped.index;
+        while self.recent.len() > limits.edits || self.recent_bytes > bytes_max {
+            self.drop_oldest(limits);
+        }
+    }
 
-            // Now and then, load the records that will be dropped next into the CPU cache, so that their
-            // cache misses overlap.
-            if dropped.index.get().is_multiple_of(PREFETCH_BATCH_SIZE as u64) {
-                for record in self.recent.iter().take(PREFETCH_BATCH_SIZE) {
-                    record.first_change().prefetch();
-                }
+    fn drop_oldest(&mut self, limits: EditLimits) {
+        let dropped = self.recent.pop_front().expect("an empty lane fits all limits");
+        self.recent_bytes -= dropped.bytes;
+        self.last_dropped = dropped.index;
+
+        // Now and then, load the records that will be dropped next into the CPU cache, so that their cache misses overlap.
+        if dropped.index.get().is_multiple_of(PREFETCH_BATCH_SIZE as u64) {
+            for record in self.recent.iter().take(PREFETCH_BATCH_SIZE) {
+                record.first_change().prefetch();
             }
-            if !dropped.changes().all(|change| self.gaps.covers(change, dropped.index)) {
-                self.spare(dropped);
-                self.trim_spared(limits);
-            }
+        }
+        if dropped.has_change(|change| !self.gaps.covers(change, dropped.index)) {
+            self.spare(dropped);
+            self.trim_spared(limits);
         }
     }
 
@@ -276,12 +280,26 @@ fn group_by_place<'a>(
     lane: LaneKind,
     budget: Budget,
 ) -> Vec<(Place<'a>, Vec<usize>)> {
-    let mut open: BTreeMap<Place<'a>, Vec<usize>> = BTreeMap::new();
-    for (position, record) in records.iter().enumerate() {
-        for change in record.changes() {
-            open.entry(Place::of(change)).or_default().push(position);
-        }
+    let changes = || {
+        let numbered = records.iter().enumerate();
+        numbered
+            .flat_map(|(position, record)| record.changes().map(move |change| (position, Place::of(change))))
+    };
+
+    // Most keys have few edits. Moving them up one step at once keeps the ordered map below small.
+    let mut costs: HashMap<Place<'a>, usize> = HashMap::default();
+    costs.reserve(records.len());
+    for (position, place) in changes() {
+        *costs.entry(place).or_default() += budget.cost(records[position]);
     }
+    let mut unordered: HashMap<Place<'a>, Vec<usize>> = HashMap::default();
+    for (position, place) in changes() {
+        let is_quiet_file = place.reach == Reach::File && costs[&place] < PLACE_EDITS_MIN;
+        let place = place.wider(lane).filter(|_| is_quiet_file).unwrap_or(place);
+        unordered.entry(place).or_default().push(position);
+    }
+    let mut open = BTreeMap::new();
+    open.extend(unordered);
 
     let mut places = Vec::new();
     while let Some((place, mut members)) = open.pop_last() {

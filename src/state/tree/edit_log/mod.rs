@@ -174,12 +174,9 @@ impl EditLog {
         let Some(record) = EditRecord::new(edit_effects(effects), source.attribution, bytes_max) else {
             return;
         };
-        let is_plain = !source.is_work && record.changes().any(|change| change.kind == ChangeKind::Permanent);
-        if is_plain {
-            self.plain.push(record);
-        } else {
-            self.work.push(record);
-        }
+        let is_plain = !source.is_work && record.has_change(|change| change.kind == ChangeKind::Permanent);
+        let lane = if is_plain { &mut self.plain } else { &mut self.work };
+        lane.push(record);
         self.trim();
     }
 

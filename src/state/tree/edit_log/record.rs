@@ -15,7 +15,7 @@ use crate::base::node::meaning::{Role, is_name_of_queue_part};
 
 /// What a change concerns. That decides which readers of the log miss it once it is dropped. The order of the variants is
 /// part of the stored format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) enum ChangeKind {
     /// A key without a TTL is written, replaced or deleted.
     Permanent,
@@ -36,14 +36,15 @@ impl ChangeKind {
 
     #[inline]
     fn of(Effect { change, removed, .. }: &Effect) -> Self {
-        let nodes = || written_node(change).into_iter().chain(&change.prev_node);
+        let (written, previous) = (written_node(change), change.prev_node.as_ref());
+        let either = |is: fn(&Node) -> bool| written.is_some_and(is) || previous.is_some_and(is);
         let has_permanent_content =
             || removed.as_ref().is_none_or(|directory| directory.descendants_with_hidden().any(is_permanent));
-        if nodes().any(has_queue_role) {
+        if either(has_queue_role) {
             Self::InQueue
-        } else if nodes().any(is_permanent) || (removes_directory(change) && has_permanent_content()) {
+        } else if either(is_permanent) || (removes_directory(change) && has_permanent_content()) {
             Self::Permanent
-        } else if nodes().count() == 2 {
+        } else if written.is_some() && previous.is_some() {
             Self::ExpiringValue
         } else {
             Self::Expiring
@@ -97,7 +98,7 @@ impl EditRecord {
 
         let index = rest.last().unwrap_or(&first).effect.change.index();
         let mut record = Self { first, rest, attribution, index, bytes };
-        if !record.rest.is_empty() && record.changes().any(|change| change.kind == ChangeKind::InQueue) {
+        if !record.rest.is_empty() && record.has_change(|change| change.kind == ChangeKind::InQueue) {
             record.find_fields_of_tasks();
         }
         Some(record)
@@ -120,6 +121,12 @@ impl EditRecord {
 
     pub(super) fn changes(&self) -> impl DoubleEndedIterator<Item = &RecordedChange> {
         once(&self.first).chain(&self.rest)
+    }
+
+    /// Like `any` on [`EditRecord::changes`], whose chained iterator is measurable in a `set`.
+    #[inline]
+    pub(super) fn has_change(&self, is_wanted: impl Fn(&RecordedChange) -> bool) -> bool {
+        is_wanted(&self.first) || self.rest.iter().any(is_wanted)
     }
 
     pub(super) fn effects(&self) -> impl DoubleEndedIterator<Item = &Effect> {
