@@ -239,6 +239,19 @@ impl Node {
         key::parts(below).try_fold(self, |node, part| node.child(part))
     }
 
+    /// Returns the memory of the pages between this directory and the nodes at the relative `paths`. Writes of these
+    /// nodes copy that much if an earlier version of the directory is still in use.
+    pub(crate) fn page_bytes_to<'a>(&self, paths: impl Iterator<Item = &'a str>) -> usize {
+        let mut pages = foldhash::HashMap::default();
+        for path in paths {
+            key::parts(path).try_fold(self, |dir, name| {
+                pages.extend(dir.entries()?.pages_to(name));
+                dir.child(name)
+            });
+        }
+        pages.values().sum()
+    }
+
     /// Key of the node.
     #[must_use]
     #[inline]

@@ -3,6 +3,7 @@
 //! A watch delivers a transaction one change at a time, and does not tell where it ends. Two successive versions do, and
 //! they share everything that has not changed.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +16,10 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::state::tree::Tree;
 
-/// A subscriber has fallen behind if it has not taken this many versions. Each holds about 2 kB of copied pages.
+/// A subscriber has fallen behind if it has not taken this many versions.
 const VERSIONS_MAX: usize = 4_096;
 
-/// The same applies if the changes of these versions have this size.
+/// The same applies if these versions hold this much memory, in changed nodes and in copied pages of directories.
 const BYTES_MAX: usize = 32 << 20;
 
 /// The subscribers of a store. The writer takes their locks while it holds that of the tree.
@@ -34,13 +35,16 @@ struct Subscribers {
     queues: Vec<Arc<VersionQueue>>,
 }
 
-/// The versions that one subscriber has yet to take, or `None` if it has fallen behind.
-pub(crate) struct VersionQueue(Mutex<Option<Backlog>>);
+/// The versions that one subscriber has yet to take.
+#[derive(Default)]
+pub(crate) struct VersionQueue(Mutex<Backlog>);
 
 #[derive(Default)]
 struct Backlog {
     versions: VecDeque<(Version, usize)>,
     bytes: usize,
+    /// Whether later versions are missing. The subscriber frees the useless ones, because the writer holds the tree's lock.
+    has_gap: bool,
 }
 
 /// An index between two commands, and the node at that index.
@@ -52,7 +56,7 @@ pub(crate) struct FellBehind;
 impl Versions {
     /// Starts to record the versions of `dir`. A subsequent read of the tree shows all versions that are left out.
     pub(crate) fn subscribe(&self, dir: &Key) -> Arc<VersionQueue> {
-        let queue = Arc::new(VersionQueue(Mutex::new(Some(Backlog::default()))));
+        let queue = Arc::<VersionQueue>::default();
         let mut by_dir = self.by_dir.lock();
         let subscribers =
             by_dir.entry(dir.clone()).or_insert_with(|| Subscribers { dir: dir.clone(), queues: Vec::new() });
@@ -83,7 +87,7 @@ impl Versions {
     fn record_for_subscribers(&self, tree: &Tree, effects: &[Effect]) {
         let by_dir = self.by_dir.lock();
         let changes = || effects.iter().map(|effect| &effect.change).filter(|change| !change.refresh);
-        let bytes = changes().map(|change| change.bytes()).sum();
+        let changed_bytes: usize = changes().map(|change| change.bytes()).sum();
         let mut recorded = BTreeSet::new();
 
         for Subscribers { dir, queues } in
@@ -91,7 +95,10 @@ impl Versions {
         {
             if recorded.insert(dir) {
                 let version = (tree.index(), tree.root().descendant(dir).cloned());
-                queues.iter().for_each(|queue| queue.push(&version, bytes));
+                let paths = changes().filter_map(|change| key::below(change.key(), dir));
+                let page_bytes =
+                    LazyCell::new(|| version.1.as_ref().map_or(0, |dir| dir.page_bytes_to(paths)));
+                queues.iter().for_each(|queue| queue.push(&version, changed_bytes, || *page_bytes));
             }
         }
     }
@@ -100,30 +107,34 @@ impl Versions {
     pub(super) fn note_gap(&self) {
         let by_dir = self.by_dir.lock();
         for queue in by_dir.values().flat_map(|subscribers| &subscribers.queues) {
-            *queue.0.lock() = None;
+            queue.0.lock().has_gap = true;
         }
     }
 }
 
 impl VersionQueue {
-    fn push(&self, version: &Version, bytes: usize) {
-        let mut state = self.0.lock();
-        let Some(backlog) = &mut *state else { return };
-        if backlog.versions.len() == VERSIONS_MAX || backlog.bytes > BYTES_MAX {
-            *state = None;
-        } else {
-            backlog.versions.push_back((version.clone(), bytes));
-            backlog.bytes += bytes;
+    fn push(&self, version: &Version, changed_bytes: usize, page_bytes: impl FnOnce() -> usize) {
+        let mut backlog = self.0.lock();
+        backlog.has_gap |= backlog.versions.len() == VERSIONS_MAX || backlog.bytes > BYTES_MAX;
+        if backlog.has_gap {
+            return;
         }
+        // A subscriber that keeps up spares the writer the walk through the pages.
+        let bytes = changed_bytes + if backlog.versions.is_empty() { 0 } else { page_bytes() };
+        backlog.versions.push_back((version.clone(), bytes));
+        backlog.bytes += bytes;
     }
 
     /// Takes the oldest version. After an error, the recording begins again.
     pub(crate) fn pop(&self) -> Result<Option<Version>, FellBehind> {
-        let mut state = self.0.lock();
-        let Some(backlog) = &mut *state else {
-            *state = Some(Backlog::default());
+        let mut backlog = self.0.lock();
+        if backlog.has_gap {
+            let useless = std::mem::take(&mut *backlog);
+            // The writer must not wait for this lock while the versions are freed.
+            drop(backlog);
+            drop(useless);
             return Err(FellBehind);
-        };
+        }
         let Some((version, bytes)) = backlog.versions.pop_front() else { return Ok(None) };
         backlog.bytes -= bytes;
         Ok(Some(version))

@@ -107,6 +107,33 @@ fn a_subscriber_that_falls_behind_gets_all_entries_and_continues() {
 }
 
 #[test]
+#[ignore = "long"]
+fn copied_pages_count_towards_the_memory_of_a_subscriber() {
+    const ENTRIES: u64 = 20_000;
+    let store = Store::in_memory();
+    let table = store.table::<u64>(DIR).unwrap();
+    // Each transaction writes 50 entries that are `stride` apart.
+    let write = |transactions: u64, stride: u64| {
+        for first in (0..transactions).map(|number| 50 * number) {
+            let name = |number: u64| format!("{:05}", number * stride % ENTRIES);
+            let value = store.index().get();
+            store
+                .transact(|txn| (first..first + 50).try_for_each(|n| txn.insert(&table, &name(n), &value)))
+                .wait()
+                .unwrap();
+        }
+    };
+    write(ENTRIES / 50, 1);
+
+    for (stride, falls_behind) in [(1, false), (7_919, true)] {
+        let mut changes = table.changes().unwrap();
+        changes.recv().unwrap();
+        write(800, stride);
+        assert_eq!(matches!(changes.recv().unwrap(), TableEvent::Resync(_)), falls_behind, "{stride}");
+    }
+}
+
+#[test]
 fn expiries_bad_values_and_removed_directories_arrive_even_after_the_store_is_gone() {
     let store = Store::in_memory();
     let table = store.table::<u32>("/app/numbers").unwrap();
