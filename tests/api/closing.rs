@@ -9,7 +9,7 @@ use crossbeam_channel::{Sender, bounded, unbounded};
 use spinney::settings::Guard;
 use spinney::{Change, Error, Pending, Store};
 
-use crate::support::{directory, small_builder, wait_until};
+use crate::support::{directory, quick_and_long, small_builder, wait_until};
 
 /// Gives a call that should block the time to return by mistake.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -188,3 +188,23 @@ fn a_mirror_closes_beside_a_writer_that_never_pauses() {
         closer.is_finished()
     });
 }
+
+fn a_write_that_a_closing_store_refuses_is_not_reported_as_lost(rounds: u64) {
+    for round in 0..rounds {
+        let store = Store::in_memory();
+        let write_until_refused = || {
+            let mut results = (0..1_000_000).map(|_| store.put("/status").value("busy").submit().wait());
+            results.find_map(Result::err).expect("the store closes")
+        };
+        thread::scope(|scope| {
+            let writers = Vec::from_iter((0..8).map(|_| scope.spawn(write_until_refused)));
+            wait_until("the writers have begun", || store.get("/status").is_ok());
+            let result = store.shutdown().wait();
+            let errors = Vec::from_iter(writers.into_iter().map(|writer| writer.join().unwrap()));
+            assert!(errors.iter().all(|error| matches!(error, Error::Closed)), "round {round}: {errors:?}");
+            assert!(result.is_ok(), "round {round}: {result:?}");
+        });
+    }
+}
+
+quick_and_long!(a_write_that_a_closing_store_refuses_is_not_reported_as_lost, 10, 1_000);

@@ -81,20 +81,20 @@ impl<W, T> WriteQueue<W, T> {
         if queue.is_closed { Err(Closed) } else { Ok(queue.items.is_empty()) }
     }
 
-    /// Queues `item` for the worker thread.
-    pub(super) fn push(&self, item: T, weight: usize) -> Result<(), Closed> {
+    /// Queues `item` for the worker thread. A closed queue hands it back.
+    pub(super) fn push(&self, item: T, weight: usize) -> Result<(), T> {
         self.enqueue(item, weight).map(|queue| self.wake_worker(queue))
     }
 
     /// Queues `item`, but lets the worker thread sleep. Call [`WriteQueue::wake_for_items`] soon.
-    pub(super) fn stage(&self, item: T, weight: usize) -> Result<(), Closed> {
+    pub(super) fn stage(&self, item: T, weight: usize) -> Result<(), T> {
         self.enqueue(item, weight).map(drop)
     }
 
-    fn enqueue(&self, item: T, weight: usize) -> Result<MutexGuard<'_, Queue<T>>, Closed> {
+    fn enqueue(&self, item: T, weight: usize) -> Result<MutexGuard<'_, Queue<T>>, T> {
         let mut queue = self.queue.lock();
         if queue.is_closed {
-            return Err(Closed);
+            return Err(item);
         }
         queue.items.push_back((item, weight));
         Ok(queue)

@@ -19,6 +19,7 @@ use std::{io, iter};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use parking_lot::MutexGuard;
 
+use super::write_queue::Closed;
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::Timestamp;
@@ -524,6 +525,14 @@ impl QueuedWrite {
         let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder.holding(reservations));
         result
+    }
+
+    /// Drops a write that the closed queue has handed back. Its caller gets the returned error, so the write is not lost.
+    pub(super) fn refuse(self) -> Closed {
+        if let Some(responder) = self.responder {
+            responder.holding(WriteReservations::default()).send(Err(Closed.into()));
+        }
+        Closed
     }
 }
 
