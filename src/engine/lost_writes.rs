@@ -24,6 +24,7 @@ impl LostWrites {
             Error::NoSpace { what } => Arc::new(Error::NoSpace { what: what.clone() }),
             Error::Stopped { why } => Arc::new(Error::Stopped { why: why.clone() }),
             Error::Busy => Arc::new(Error::Busy),
+            Error::Contended => Arc::new(Error::Contended),
             Error::Closed => Arc::new(Error::Closed),
             _ => return,
         };

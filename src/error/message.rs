@@ -50,6 +50,10 @@ impl fmt::Display for Error {
             Self::NotConnected { why } => write!(f, "not connected to a member: {why}"),
             Self::Remote { message, .. } => f.write_str(message),
             Self::Busy => f.write_str("too many writes are waiting: try again later"),
+            Self::Contended => f.write_str(
+                "other writers kept changing the same keys, so every attempt conflicted: try again later",
+            ),
+            Self::NotReady { why } => write!(f, "the store is not ready: {why}"),
             Self::NoSpace { what } => write!(f, "no space: {what}"),
             Self::Unavailable { may_have_applied: true, cause } => {
                 write!(f, "the outcome of the write is unknown: it may have been applied: {cause}")

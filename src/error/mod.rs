@@ -157,7 +157,7 @@ pub enum Error {
         oldest: Index,
     },
     /// A validator, such as a [guard](crate::Store::guard), has refused the content that the write would have
-    /// produced. Nothing was changed.
+    /// produced, or a [put without a value](crate::Put::value) would have erased one. Nothing was changed.
     Refused {
         /// Key whose value is invalid, or the directory that was checked.
         key: Key,
@@ -202,6 +202,13 @@ pub enum Error {
 
     /// Too many writes are waiting. Nothing was changed: try again later.
     Busy,
+    /// Other writers have kept changing the keys that the call depends on. Nothing was changed: try again later.
+    Contended,
+    /// The store should get no requests at present. [`Store::ready`](crate::Store::ready) returns this.
+    NotReady {
+        /// Description of the problem.
+        why: String,
+    },
     /// There is no space for more data. Nothing was changed. Reads and deletes still work; writes work again
     /// when there is space.
     NoSpace {
@@ -386,6 +393,8 @@ impl Error {
             | Self::NotMirrored { .. }
             | Self::NothingToRecover { .. } => ErrorKind::Invalid,
             Self::Busy
+            | Self::Contended
+            | Self::NotReady { .. }
             | Self::NoLeader
             | Self::TimedOut
             | Self::NotConnected { .. }
@@ -445,6 +454,7 @@ impl Error {
             Self::RootReadOnly { .. } => (107, "Root is read only"),
             Self::DirectoryNotEmpty { .. } => (108, "Directory not empty"),
             Self::Busy
+            | Self::Contended
             | Self::NoSpace { .. }
             | Self::Unavailable { .. }
             | Self::NoLeader
@@ -510,6 +520,8 @@ impl Error {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Busy
+            | Self::Contended
+            | Self::NotReady { .. }
             | Self::NoSpace { .. }
             | Self::NoLeader
             | Self::NotConnected { .. }
@@ -565,6 +577,11 @@ impl From<TreeError> for Error {
             TreeError::TooDeep { key, index } => {
                 let text = format!("{key}/{:020}", index.next().get());
                 Self::InvalidKey { text, reason: KeyError::TooDeep }
+            }
+            TreeError::HasValue { key, .. } => {
+                let reason = "the write has no value, and would erase the stored one: \
+                    use `refresh` to change only the TTL, or `value(\"\")` to empty the file";
+                Self::Refused { key, reason: reason.to_owned() }
             }
         }
     }

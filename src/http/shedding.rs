@@ -25,9 +25,7 @@ use super::transport::response::{ApiResponse, X_SPINNEY_LEFT_BEHIND};
 use super::v2::error::ApiError;
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::store::Store;
-
-pub(super) const REASON: &str = "this member has fallen behind because its disk is full, slow or broken, \
-    or because a CPU limit starves it, so clients must use another member";
+use crate::store::readiness::LEFT_BEHIND;
 
 /// The polling interval. It is short compared with the seconds that a member needs to detect that it is left
 /// behind.
@@ -55,14 +53,14 @@ pub(super) fn refusal(route: &Route<'_>, parts: &Parts) -> Option<ApiResponse> {
         #[cfg(feature = "ui")]
         Route::Browse(_) => None,
         #[cfg(feature = "v3")]
-        Route::V3 => Some(mark_as_refusal(super::v3::unavailable(parts, REASON), parts)),
+        Route::V3 => Some(mark_as_refusal(super::v3::unavailable(parts, LEFT_BEHIND), parts)),
         _ => Some(unavailable(parts)),
     }
 }
 
 /// Returns the refusal in the format of the v2 API.
 pub(super) fn unavailable(parts: &Parts) -> ApiResponse {
-    let error = ApiError::without_index(300, REASON).with_status(StatusCode::SERVICE_UNAVAILABLE);
+    let error = ApiError::without_index(300, LEFT_BEHIND).with_status(StatusCode::SERVICE_UNAVAILABLE);
     mark_as_refusal(error.into_response(), parts)
 }
 
@@ -88,5 +86,5 @@ fn is_from_etcd_client(Parts { uri, headers, .. }: &Parts) -> bool {
 }
 
 pub(super) fn problem(store: &Store) -> Option<HealthProblem> {
-    if store.is_left_behind() { Some(HealthProblem::new(ProblemKind::LeftBehind, REASON)) } else { None }
+    if store.is_left_behind() { Some(HealthProblem::new(ProblemKind::LeftBehind, LEFT_BEHIND)) } else { None }
 }

@@ -327,7 +327,7 @@ impl Store {
     /// - [`Error::Unavailable`] with `may_have_applied` if only some of several transactions have succeeded.
     ///   Retry the revert to finish it.
     /// - [`Error::Refused`] if `dir` lies in a queue.
-    /// - [`Error::Busy`] if two hundred attempts conflicted with other writers.
+    /// - [`Error::Contended`] if two hundred attempts conflicted with other writers.
     /// - [`Error::NotADirectory`] if a directory with permanent keys cannot be restored, because a key with a
     ///   v3 lease has taken its place.
     ///
@@ -398,7 +398,7 @@ impl Store {
             let wanted = store.revert_target(&dir, index)?;
 
             let mut changes = Vec::new();
-            let mut failure = Error::Busy;
+            let mut failure = Error::Contended;
             'attempts: for attempt in 0..ATTEMPTS_MAX {
                 let is_strict = attempt < STRICT_ATTEMPTS;
 
@@ -537,7 +537,7 @@ impl Store {
                 result => return result,
             }
         }
-        Err(Error::Busy)
+        Err(Error::Contended)
     }
 }
 

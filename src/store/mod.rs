@@ -13,7 +13,7 @@
 //! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
 //! | undoing edits | `undo.rs`, `revert.rs`, `parts.rs` |
-//! | administration | `status.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
+//! | administration | `status.rs`, `readiness.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
 //! | waiting, and the lifetime of a handle | `waiter.rs`, `handle.rs` |
 //! | calls for the HTTP server | `http_support.rs`, `v3.rs` |
 
@@ -36,6 +36,7 @@ mod limits;
 mod membership_changes;
 pub(crate) mod parts;
 mod put;
+pub(crate) mod readiness;
 mod recover;
 mod revert;
 mod status;

@@ -63,8 +63,9 @@ impl<'a> Put<'a> {
         Self { store, key: Ok(key), options: Options::default() }
     }
 
-    /// Sets the value to write. Without this call, the file becomes empty, even if it had a value before. To
-    /// keep the old value and change only the TTL, use [`refresh`](Put::refresh).
+    /// Sets the value to write. Without this call, the write makes an empty file, and fails with
+    /// [`Error::Refused`] if that would erase a value. To keep the value and change only the TTL, use
+    /// [`refresh`](Put::refresh).
     pub fn value(mut self, from: impl IntoValue) -> Self {
         self.options.value = Some(value(from));
         self
@@ -80,7 +81,7 @@ impl<'a> Put<'a> {
     /// Creates a directory instead of a file. It has no value. As in etcd, it replaces an existing file.
     ///
     /// Together with [`if_exists`](Put::if_exists), the write sets the TTL of an existing directory instead.
-    /// If the existing node is a file, it stays a file, and its value becomes empty.
+    /// A file that has a value refuses that with [`Error::Refused`].
     pub fn dir(mut self) -> Self {
         self.options.dir = true;
         self
@@ -145,7 +146,7 @@ impl<'a> Put<'a> {
     }
 
     /// Writes only if the node exists. Otherwise the write fails with [`Error::KeyNotFound`]. The node keeps
-    /// its `created` index. A file gets the given value, or an empty one.
+    /// its `created` index.
     pub fn if_exists(mut self) -> Self {
         self.options.exists = Some(true);
         self
@@ -204,6 +205,8 @@ impl<'a> Put<'a> {
 
         let Options { value, ttl, dir, refresh, in_order, mode, role, is_secret, exists, condition } =
             options;
+        let creates_node = exists == Some(false) || (dir && exists.is_none());
+        let omits_value = value.is_none() && !refresh && !creates_node;
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(ttl_millis);
         let facts = Facts::of(role.unwrap_or(Role::Data)).secret_if(is_secret);
@@ -221,7 +224,7 @@ impl<'a> Put<'a> {
             Some(true) => PutMode::Update,
             Some(false) => PutMode::Create,
         };
-        Ok(Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh, facts }))
+        Ok(Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh, omits_value, facts }))
     }
 }
 

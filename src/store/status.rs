@@ -46,7 +46,7 @@ pub struct Status {
     pub mirror: Option<super::MirrorStatus>,
     /// Current problems, as human-readable messages. For a member of a cluster, this includes a missing
     /// leader, members that are unreachable or far behind, a slow or full disk, and a clock that differs from
-    /// the leader's by a second or more.
+    /// the leader's by a second or more. For a readiness probe, use [`Store::ready`](super::Store::ready) instead.
     pub problems: Vec<String>,
     /// Current problems despite which the store works. For example, other users can read the data directory, a
     /// registration or an edit of settings is refused, or a job fails or takes longer than its period.

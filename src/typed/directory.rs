@@ -4,7 +4,7 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::tree::{AdvanceIndex, Command, Facts, PutCommand, PutMode, Tree, Value};
+use crate::state::tree::{AdvanceIndex, Command, PutCommand, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
 /// `None` is a subdirectory. An entry that conflicts with an earlier one is skipped.
@@ -23,16 +23,9 @@ pub(crate) fn build(dir: &Key, entries: Vec<(Key, Option<Value>)>, index: Index)
     apply(Command::AdvanceIndex(AdvanceIndex { to, ..AdvanceIndex::default() }));
 
     let mut put = |key: Key, value: Option<Value>| {
-        let is_dir = value.is_none();
-        let value = value.unwrap_or_default();
         apply(Command::Put(PutCommand {
-            key,
-            mode: PutMode::Set,
-            value,
-            ttl_ms: None,
-            dir: is_dir,
-            refresh: false,
-            facts: Facts::DATA,
+            dir: value.is_none(),
+            ..PutCommand::set(key, value.unwrap_or_default())
         }));
     };
     let starts_with_dir = entries.first().is_some_and(|(key, _)| key == dir);

@@ -515,3 +515,32 @@ fn a_typed_read_is_none_only_for_a_missing_key() {
     assert_eq!(store.get_as("/delays").unwrap(), Some(vec![Duration::from_secs(2)]));
     assert_eq!(view.get_as::<Vec<Duration>>("/delays").unwrap(), None);
 }
+
+#[test]
+fn a_put_without_a_value_erases_none() {
+    let store = any_store();
+    let ttl = Duration::from_secs(600);
+    let index = store.set("/session", "basket").unwrap().index();
+    let put = || store.put("/session").ttl(ttl);
+    let errors = [
+        put().send().unwrap_err(),
+        put().if_exists().send().unwrap_err(),
+        put().dir().if_exists().send().unwrap_err(),
+        put().if_value("basket").send().unwrap_err(),
+        put().if_index(index).send().unwrap_err(),
+        store.put("/session").submit().wait().unwrap_err(),
+        store.txn().set("/other", 1).put("/session", |put| put.ttl(ttl)).commit().unwrap_err(),
+    ];
+    for error in errors {
+        assert!(matches!(&error, Error::Refused { key, .. } if key.as_str() == "/session"), "{error}");
+        assert!(error.to_string().contains("`refresh`"), "{error}");
+    }
+    assert!(matches!(put().if_value("other").send(), Err(Error::CompareFailed { .. })));
+    assert!(matches!(put().if_absent().send(), Err(Error::KeyExists { .. })));
+    assert_eq!((store.index(), text(&store, "/session")), (index, Some("basket".to_owned())));
+
+    put().value("").send().unwrap();
+    for key in ["/session", "/heartbeat", "/heartbeat"] {
+        assert!(store.put(key).ttl(ttl).send().unwrap().node.deadline().is_some());
+    }
+}

@@ -121,6 +121,7 @@ impl goldenscript::Runner for Runner {
                     ttl_ms: ttl_ms(&mut args)?,
                     dir: flag(&mut args, "dir")?,
                     refresh: flag(&mut args, "refresh")?,
+                    omits_value: false,
                     facts: Facts::DATA,
                 };
                 out = self.write(Operation::Put(put));
@@ -246,6 +247,7 @@ fn format_error(refused: &TreeError) -> String {
         TreeError::RootReadOnly { index } => ("root is read-only", &Key::root(), index),
         TreeError::DirectoryNotEmpty { key, index } => ("directory not empty", key, index),
         TreeError::TooDeep { key, index } => ("too deep", key, index),
+        TreeError::HasValue { key, index } => ("has a value", key, index),
     };
     let mut out = format!("refused: {what}: {key}");
     if let TreeError::CompareFailed { mismatch, .. } = refused

@@ -51,6 +51,7 @@ fn set(key: &str) -> PutCommand {
         ttl_ms: Some(TTL_MS),
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     }
 }

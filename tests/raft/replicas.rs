@@ -80,8 +80,16 @@ fn put_of(token: u64) -> Arc<[u8]> {
 
 fn put_with_ttl(token: u64, ttl_ms: Option<u64>) -> Arc<[u8]> {
     let (key, value) = (key_of(token), Value::new(vec![token as u8; VALUE_BYTES]));
-    let put =
-        PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false, facts: Facts::DATA };
+    let put = PutCommand {
+        key,
+        mode: PutMode::Set,
+        value,
+        ttl_ms,
+        dir: false,
+        refresh: false,
+        omits_value: false,
+        facts: Facts::DATA,
+    };
     codec::encode(&Command::Put(put)).into()
 }
 

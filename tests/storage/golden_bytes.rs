@@ -43,6 +43,7 @@ fn put(mode: PutMode) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::UNRECORDED,
     }
 }
@@ -130,6 +131,8 @@ fn commands_with_facts_and_purposes() {
         assert_golden(&Command::Put(secret_dir), &format!("00022f61 06 0176 00 {:02x} 00", flags + 0x11));
     }
     assert!(decode::<Command>(b"\x00\x02/a\x00\x01v\x00\x0a\x00").is_err(), "an unknown role");
+    let omitting = PutCommand { omits_value: true, ..PutCommand::set(key("/a"), Value::default()) };
+    assert_golden(&Command::Put(omitting), "00022f61 00 00 00 82 00");
 
     let create = CreateInOrder {
         directory: key("/q"),

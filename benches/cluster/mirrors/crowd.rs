@@ -164,6 +164,7 @@ impl Crowd {
                 ttl_ms: Some(TTL_MS),
                 dir: false,
                 refresh,
+                omits_value: false,
                 facts: Facts::DATA,
             };
             mirror.call(MirrorCall::Write(Command::Put(put)))?;

@@ -77,7 +77,7 @@ impl WriteBarrier {
     pub(super) fn try_again(&self) -> Result<(), Error> {
         let mut raised = self.raised.lock();
         let RaisedBarrier { queue, engine, .. } = raised.as_mut().ok_or(Error::Closed)?;
-        if queue.try_again(engine.monotonic_time()) { Ok(()) } else { Err(Error::Busy) }
+        if queue.try_again(engine.monotonic_time()) { Ok(()) } else { Err(Error::Contended) }
     }
 
     /// Submits the delayed writes in order, releases all results, and lets later writes pass.

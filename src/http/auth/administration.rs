@@ -13,9 +13,7 @@ use super::record::User;
 use super::registry::{RecordKind, Registry};
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::error::Error;
-use crate::state::tree::{
-    Command, Delete, Facts, Operation, Purpose, PutCommand, PutMode, Transaction, Value,
-};
+use crate::state::tree::{Command, Delete, Operation, Purpose, PutCommand, Transaction, Value};
 use crate::store::Store;
 
 /// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
@@ -159,17 +157,7 @@ impl RecordChanges {
     }
 
     fn set(&mut self, key: Key, value: Vec<u8>) {
-        let value = Value::new(value);
-        let put = PutCommand {
-            key,
-            mode: PutMode::Set,
-            value,
-            ttl_ms: None,
-            dir: false,
-            refresh: false,
-            facts: Facts::DATA,
-        };
-        self.transaction.operations.push(Operation::Put(put));
+        self.transaction.operations.push(Operation::Put(PutCommand::set(key, Value::new(value))));
     }
 
     async fn apply(self, store: &Store, permissions: &EffectivePermissions) -> Result<(), Error> {

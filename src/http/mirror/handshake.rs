@@ -13,7 +13,7 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::v2::members::MembersAndLeader;
-use crate::state::tree::{Command, Facts, PutCommand, PutMode, Value};
+use crate::state::tree::{Command, PutCommand, Value};
 use crate::store::Store;
 
 /// Upper limit on how long a handshake waits for a leader, whatever timeout the mirror requests.
@@ -122,10 +122,8 @@ async fn create_fence(store: &Store, fence: Fence) -> bool {
     }
 
     let key = fence.connection.fence_key();
-    let value = Value::default();
     let ttl_ms = Some(millis(ttl + FENCE_MARGIN));
-    let put =
-        PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false, facts: Facts::DATA };
+    let put = PutCommand { ttl_ms, ..PutCommand::set(key, Value::default()) };
     store.engine().submit::<()>(Command::Put(put)).await.is_ok()
 }
 

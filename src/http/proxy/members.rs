@@ -22,8 +22,8 @@ use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
-use crate::http::shedding;
 use crate::http::transport::response::{X_ETCD_CLUSTER_ID, X_SPINNEY_LEFT_BEHIND};
+use crate::store::readiness::LEFT_BEHIND;
 use crate::tls::proxy::ProxyTls;
 
 /// Until the member list has been fetched for the first time, the proxy retries at least this often.
@@ -194,7 +194,7 @@ impl Members {
             ));
         }
         if response.headers().contains_key(X_SPINNEY_LEFT_BEHIND) {
-            return Err(UpstreamError::before_sending(shedding::REASON));
+            return Err(UpstreamError::before_sending(LEFT_BEHIND));
         }
         Ok(response)
     }

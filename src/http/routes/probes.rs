@@ -6,7 +6,7 @@
 
 use axum::http::{Method, StatusCode, Uri};
 
-use super::status::{log_failure, query_values, why_no_linearizable_read};
+use super::status::{query_values, why_no_linearizable_read};
 use crate::http::context::ApiContext;
 use crate::http::route::Probe;
 use crate::http::transport::response::{self, ApiResponse};
@@ -97,7 +97,7 @@ impl ProbeCheck {
     /// Runs the check, and returns the reason if it fails.
     async fn failure(self, context: &ApiContext) -> Option<String> {
         match self {
-            Self::DataCorruption => context.read_state(log_failure).await,
+            Self::DataCorruption => context.read_state(Store::log_failure).await,
             Self::SerializableRead => {
                 // A local read cannot fail. But it hangs if the store is deadlocked, and the probe times out.
                 drop(context.store().view());

@@ -9,23 +9,15 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::base::model::ids::{Timestamp, millis};
-use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::compat::{json_writer, url};
-use crate::error::Error;
 use crate::http::ETCD_VERSION;
 use crate::http::context::ApiContext;
 use crate::http::route::StatusRoute;
-use crate::http::shedding;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::members::MembersAndLeader;
 use crate::http::v2::stats::ClusterStats;
 use crate::store::Store;
-
-/// `/health` reports this member as unhealthy if the leader takes longer than this to confirm a read.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum time that is added to [`HEALTH_TIMEOUT`] for the fsyncs of a member with a slow disk.
-const SYNC_WAIT_MAX: Duration = Duration::from_secs(3);
+use crate::store::readiness::ProbeRead;
 
 /// Handles a request to the monitoring endpoint that `report` selects.
 pub(crate) async fn handle(context: &ApiContext, parts: &Parts, report: StatusRoute) -> ApiResponse {
@@ -112,51 +104,22 @@ async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
 /// Returns why writes fail, as far as this member knows without contacting the leader.
 async fn known_write_failure(context: &ApiContext, uri: &Uri) -> Option<String> {
     let excludes_space = query_values(uri, "exclude").iter().any(|alarm| alarm == "NOSPACE");
-    let reason = context.read_state(if excludes_space { log_failure } else { Store::why_read_only }).await;
+    let reason =
+        context.read_state(if excludes_space { Store::log_failure } else { Store::why_read_only }).await;
     if reason.is_some() || is_serializable(uri) {
         return reason;
     }
     context.store().engine().why_stalled()
 }
 
-/// Returns why the data on disk can no longer be trusted, if writing the log has failed.
-pub(super) fn log_failure(store: &Store) -> Option<String> {
-    let problems = store.engine().problems();
-    let failure = problems.into_iter().find(|problem| problem.kind.is_log_failure())?;
-    Some(failure.text)
-}
-
 /// Tries a linearizable read, and returns the reason if it does not succeed in time.
 pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<String> {
-    if context.store().is_left_behind() {
-        return Some(shedding::REASON.to_owned());
-    }
-    // A store without a cluster has no leader to contact.
-    let read = context.store().linearizable_read()?;
-    // The read waits until this member has stored the committed entries, which can take two fsyncs.
-    let limit = HEALTH_TIMEOUT + (2 * context.store().engine().sync_time()).min(SYNC_WAIT_MAX);
-    match timeout(limit, read).await {
-        Ok(Ok(())) => None,
-        Ok(Err(Error::Unavailable { cause, .. })) => Some(cause.to_string()),
-        Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => {
-            Some(context.read_state(move |store| why_read_is_late(&store.engine().problems(), limit)).await)
-        }
-    }
-}
-
-/// Explains why a linearizable read has taken longer than `limit`. A read waits for the leader, and then for this
-/// member's disk.
-fn why_read_is_late(problems: &[HealthProblem], limit: Duration) -> String {
-    let find = |kind| problems.iter().find(|problem| problem.kind == kind);
-    let own_delay =
-        [ProblemKind::Stalled, ProblemKind::StalledSync, ProblemKind::SlowDisk].into_iter().find_map(find);
-    let seconds = limit.as_secs();
-    match own_delay {
-        Some(problem) if find(ProblemKind::NoLeader).is_none() => {
-            format!("a read has not finished within {seconds} s, and {}", problem.text)
-        }
-        _ => format!("no leader has answered within {seconds} s"),
+    match context.store().start_probe_read() {
+        ProbeRead::Decided(why) => why,
+        ProbeRead::Started { read, limit } => match timeout(limit, read).await {
+            Ok(Ok(why)) => why,
+            _ => Some(context.read_state(move |store| store.why_read_is_late(limit)).await),
+        },
     }
 }
 
@@ -294,19 +257,6 @@ fn go_duration(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_late_read_is_blamed_on_a_slow_disk_if_there_is_a_leader() {
-        let problems = [
-            HealthProblem::new(ProblemKind::PeerLags, "member n2 lags behind"),
-            HealthProblem::new(ProblemKind::SlowDisk, "the disk is slow"),
-            HealthProblem::new(ProblemKind::NoLeader, "no leader is known"),
-        ];
-        let why = |count| why_read_is_late(&problems[..count], HEALTH_TIMEOUT);
-        assert_eq!(why(1), "no leader has answered within 1 s");
-        assert_eq!(why(2), "a read has not finished within 1 s, and the disk is slow");
-        assert_eq!(why(3), why(1));
-    }
 
     #[test]
     fn formats_durations_like_go() {

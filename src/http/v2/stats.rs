@@ -44,7 +44,7 @@ fn reason_of(error: &Error) -> &'static str {
         Error::NoSpace { .. } => "no_space",
         Error::NoLeader => "no_leader",
         Error::TimedOut => "timed_out",
-        Error::Busy => "busy",
+        Error::Busy | Error::Contended => "busy",
         Error::Stopped { .. } | Error::Closed | Error::Log(_) => "stopped",
         _ => "other",
     }

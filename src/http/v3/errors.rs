@@ -15,7 +15,7 @@ impl From<Error> for Status {
             // etcd has no key size limit, and its message would point to the request size limit.
             (Error::TooLarge { setting: "key_bytes", .. }, _) => Self::new(Code::InvalidArgument, cause),
             (Error::TooLarge { .. }, _) => Self::REQUEST_TOO_LARGE,
-            (Error::Busy, _) => Self::TOO_MANY_REQUESTS,
+            (Error::Busy | Error::Contended, _) => Self::TOO_MANY_REQUESTS,
             (Error::NoLeader, _) => Self::NO_LEADER,
             (Error::TimedOut, _) => Self::TIMEOUT,
             (_, ErrorKind::NoSpace) => Self::NO_SPACE,

@@ -660,7 +660,9 @@ impl WriteFailure {
                 Self::Permanent
             }
             (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
-            (Error::Unavailable { .. } | Error::Busy | Error::NotConnected { .. }, _) => Self::Unavailable,
+            (Error::Unavailable { .. } | Error::Busy | Error::Contended | Error::NotConnected { .. }, _) => {
+                Self::Unavailable
+            }
             (Error::CompareFailed { .. }, _) => Self::Conflict,
             _ => Self::Refused,
         }

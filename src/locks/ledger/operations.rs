@@ -53,6 +53,7 @@ pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation
                     ttl_ms,
                     dir: false,
                     refresh: false,
+                    omits_value: false,
                     facts: KEPT_ALIVE,
                 }),
                 renewal,
@@ -76,6 +77,7 @@ fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
         ttl_ms: Some(ttl_millis(ttl)),
         dir: false,
         refresh: true,
+        omits_value: false,
         facts: KEPT_ALIVE,
     })
 }

@@ -15,9 +15,7 @@ use crate::base::node::Node;
 use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::error::Error;
 use crate::locks::queue::Contender;
-use crate::state::tree::{
-    Check, Expect, Facts, Operation, Purpose, PutCommand, PutMode, Role, Transaction, Value,
-};
+use crate::state::tree::{Check, Expect, Facts, Operation, Purpose, PutCommand, Role, Transaction, Value};
 use crate::typed::convert::content::below;
 
 /// The directories of one queue.
@@ -87,15 +85,7 @@ impl Layout {
             Check { key: key.clone(), expect: Expect::Index(last_claim) },
         ];
         let value = Value::new(format!("1 {} {}", record.attempts, token.get()).as_bytes());
-        let put = PutCommand {
-            key,
-            mode: PutMode::Set,
-            value,
-            ttl_ms: None,
-            dir: false,
-            refresh: false,
-            facts: Facts::of(Role::InQueue),
-        };
+        let put = PutCommand { facts: Facts::of(Role::InQueue), ..PutCommand::set(key, value) };
         Ok((Transaction { checks, operations: vec![Operation::Put(put)], purpose: Purpose::Claim }, record))
     }
 }

@@ -95,7 +95,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///     `skip_serializing`;
     ///   - separate an item or an entry of a map from its TTL or an unknown key;
     ///   - delete the key of a lock, lease or registration.
-    /// - [`Error::Busy`] if the update conflicts a thousand times, for example with writers on other members, or
+    /// - [`Error::Contended`] if the update conflicts a thousand times, for example with writers on other members, or
     ///   if `edit` keeps waiting for a write that it delays.
     /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///

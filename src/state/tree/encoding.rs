@@ -5,8 +5,8 @@
 //!   create in order  │ directory │ value │ TTL │ flags │
 //!   transaction      │ checks │ number of steps │ purpose, if it is stated │ operation │ operation │ …
 //! ```
-//! The lowest bit of the flags says whether the node is a directory, and the other bits are its [`Facts`]. So a command
-//! that states nothing has the bytes that 0.11 reads and writes.
+//! The lowest bit of the flags says whether the node is a directory, and the next bits are its [`Facts`]. The highest bit
+//! of a put says that it omits its value. So a command that states nothing has the bytes that 0.11 reads and writes.
 
 use std::fmt;
 
@@ -19,6 +19,8 @@ use super::{Check, CreateInOrder, Delete, Facts, Operation, Purpose, PutCommand,
 /// Memory for at most this many operations is allocated before they have been read, because their number may be corrupt.
 const PREALLOCATED_OPERATIONS_MAX: usize = 1_024;
 
+const OMITS_VALUE: u8 = 1 << 7;
+
 fn flags(dir: bool, facts: Facts) -> u8 {
     u8::from(facts) << 1 | u8::from(dir)
 }
@@ -29,16 +31,18 @@ fn split_flags<'de, D: Deserializer<'de>>(flags: u8) -> Result<(bool, Facts), D:
 
 impl Serialize for PutCommand {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { key, mode, value, ttl_ms, dir, refresh, facts } = self;
-        (key, mode, value, ttl_ms, flags(*dir, *facts), refresh).serialize(serializer)
+        let Self { key, mode, value, ttl_ms, dir, refresh, omits_value, facts } = self;
+        let flags = flags(*dir, *facts) | if *omits_value { OMITS_VALUE } else { 0 };
+        (key, mode, value, ttl_ms, flags, refresh).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for PutCommand {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (key, mode, value, ttl_ms, flags, refresh) = Deserialize::deserialize(deserializer)?;
-        let (dir, facts) = split_flags::<D>(flags)?;
-        Ok(Self { key, mode, value, ttl_ms, dir, refresh, facts })
+        let (key, mode, value, ttl_ms, flags, refresh): (_, _, _, _, u8, _) =
+            Deserialize::deserialize(deserializer)?;
+        let (dir, facts) = split_flags::<D>(flags & !OMITS_VALUE)?;
+        Ok(Self { key, mode, value, ttl_ms, dir, refresh, omits_value: flags & OMITS_VALUE != 0, facts })
     }
 }
 

@@ -29,6 +29,8 @@ pub enum TreeError {
     DirectoryNotEmpty { key: Key, index: Index },
     /// The directory at `key` is at the maximum depth, so no child can be created in it.
     TooDeep { key: Key, index: Index },
+    /// The file at `key` has a value, which a put without one would erase.
+    HasValue { key: Key, index: Index },
 }
 
 impl TreeError {
@@ -43,7 +45,8 @@ impl TreeError {
             | Self::KeyExists { index, .. }
             | Self::RootReadOnly { index }
             | Self::DirectoryNotEmpty { index, .. }
-            | Self::TooDeep { index, .. } => *index = new_index,
+            | Self::TooDeep { index, .. }
+            | Self::HasValue { index, .. } => *index = new_index,
         }
         self
     }

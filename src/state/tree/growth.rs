@@ -333,7 +333,7 @@ mod tests {
         let mode = select(vec![PutMode::Set, PutMode::KeepDeadline, PutMode::Create, PutMode::Update, swap]);
         prop_oneof![
             6 => (key(), mode, value(), rarely(), rarely()).prop_map(|(key, mode, value, dir, refresh)| {
-                Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh, facts: Facts::DATA })
+                Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh, omits_value: false, facts: Facts::DATA })
             }),
             2 => key().prop_map(|key| Operation::Delete(Delete { key, dir: true, recursive: true, condition: None })),
             1 => (key(), value(), rarely()).prop_map(|(directory, value, dir)| {
@@ -432,6 +432,7 @@ mod tests {
                 ttl_ms: None,
                 dir: false,
                 refresh: false,
+                omits_value: false,
                 facts: Facts::DATA,
             })
         };

@@ -26,6 +26,9 @@ struct NewNode {
 impl Tree {
     /// For [`PutMode::Replace`], the caller has deleted any directory at the key.
     pub(super) fn put(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
+        if put.omits_value {
+            self.check_has_no_value(&put)?;
+        }
         match put.mode {
             PutMode::Set | PutMode::KeepDeadline | PutMode::Replace => self.set(put),
             PutMode::Create => self.create(put),
@@ -38,6 +41,20 @@ impl Tree {
                 let existing = self.matching_file(&put.key, &Condition::default())?;
                 Ok(self.update_file(put, &existing, Action::Update))
             }
+        }
+    }
+
+    /// Fails if `put` would erase a value. A condition that fails comes first, because callers expect that error.
+    #[cold]
+    fn check_has_no_value(&self, put: &PutCommand) -> Result<(), TreeError> {
+        if let Some(condition) = put.mode.condition() {
+            self.matching_file(&put.key, condition)?;
+        }
+        match self.get(&put.key) {
+            Ok(file) if !file.value().is_empty() => {
+                Err(TreeError::HasValue { key: put.key.clone(), index: self.index })
+            }
+            _ => Ok(()),
         }
     }
 

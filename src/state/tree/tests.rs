@@ -18,6 +18,7 @@ fn put(path: &str, ttl_ms: Option<u64>, dir: bool) -> PutCommand {
         ttl_ms,
         dir,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     }
 }

@@ -64,7 +64,7 @@ impl Command {
     pub fn without_statements(self, is_dir: impl Fn(&Key) -> Option<bool>) -> Self {
         match self {
             Self::Put(put) if put.mode != PutMode::Replace => {
-                Self::Put(PutCommand { facts: Facts::UNRECORDED, ..put })
+                Self::Put(PutCommand { facts: Facts::UNRECORDED, omits_value: false, ..put })
             }
             Self::CreateInOrder(mut create) => {
                 create.facts = Facts::UNRECORDED;
@@ -91,6 +91,7 @@ fn remove_statements(transaction: &mut Transaction, is_dir: impl Fn(&Key) -> Opt
         match &mut operation {
             Operation::Put(put) => {
                 put.facts = Facts::UNRECORDED;
+                put.omits_value = false;
                 if put.refresh && purpose == Purpose::Registration {
                     put.value = Value::new(REGISTRATION_MARKER);
                 }
@@ -111,16 +112,10 @@ fn remove_statements(transaction: &mut Transaction, is_dir: impl Fn(&Key) -> Opt
 /// Returns the operations that remove the directory at `key`, and also succeed if there is no node.
 fn removal_of_directory(key: &Key) -> impl Iterator<Item = Operation> {
     let placeholder = key.join(PLACEHOLDER).ok().map(|key| {
-        let value = Value::default();
-        let facts = Facts::UNRECORDED;
         Operation::Put(PutCommand {
-            key,
-            mode: PutMode::Set,
-            value,
-            ttl_ms: None,
             dir: true,
-            refresh: false,
-            facts,
+            facts: Facts::UNRECORDED,
+            ..PutCommand::set(key, Value::default())
         })
     });
     let delete = Delete { key: key.clone(), dir: false, recursive: true, condition: None };

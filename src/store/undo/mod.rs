@@ -106,7 +106,7 @@ impl Store {
                 }
                 return Ok(changes);
             }
-            Err(Error::Busy)
+            Err(Error::Contended)
         })
     }
 

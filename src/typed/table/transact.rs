@@ -94,7 +94,7 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Transac
     /// - [`Error::TooLarge`] if the writes and the keys that were read together exceed
     ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes). A transaction that only reads has no limit.
     /// - [`Error::Refused`] from a [guard](Store::guard).
-    /// - [`Error::Busy`] if the transaction conflicts a thousand times.
+    /// - [`Error::Contended`] if the transaction conflicts a thousand times.
     pub fn wait(mut self) -> Result<R, E> {
         block_on(|context| Pin::new(&mut self).poll(context))
     }
@@ -195,7 +195,7 @@ impl Attempt {
                 Err(Error::CompareFailed { key, .. }) => {
                     self.conflicts += 1;
                     if self.conflicts == ATTEMPTS_MAX {
-                        return Err(Error::Busy);
+                        return Err(Error::Contended);
                     }
                     // Inserts and expiries ignore turns. A reader that loses against them would hold up the updates in vain.
                     let has_only_read =

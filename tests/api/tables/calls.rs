@@ -244,7 +244,9 @@ fn an_update_that_always_conflicts_gives_up() {
         store.set("/routes/a", 1).unwrap();
         *entry = Some(2);
     });
-    assert!(matches!(update.wait(), Err(Error::Busy)));
+    let error = update.wait().unwrap_err();
+    assert!(matches!(error, Error::Contended) && error.is_retryable());
+    assert!(error.to_string().contains("other writers kept changing"), "{error}");
     assert_eq!(table.get("a").unwrap(), Some(1));
 }
 

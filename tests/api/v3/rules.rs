@@ -35,6 +35,7 @@ fn directory(tree: &mut Tree, path: &str, mode: PutMode, ttl_ms: Option<u64>) {
         ttl_ms,
         dir: true,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     };
     tree.apply(Timestamp::new(0), Command::Put(put), &mut Vec::new()).unwrap();
@@ -111,6 +112,7 @@ fn set(path: &str) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     }
 }

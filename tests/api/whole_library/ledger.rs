@@ -49,7 +49,7 @@ impl Ledger {
     pub(super) fn accept<T>(&self, result: Result<T, Error>) -> Option<T> {
         if let Err(error) = &result {
             // On a busy machine, the leader can change or a mirror can reconnect at any time.
-            let is_temporary = matches!(error, Error::Busy | Error::Unavailable { .. });
+            let is_temporary = matches!(error, Error::Busy | Error::Contended | Error::Unavailable { .. });
             assert!(is_temporary || self.is_closing(), "{error:?}");
         }
         result.ok()
@@ -116,7 +116,10 @@ impl Ledger {
                         "write {value} to {key} was dropped: {error:?}"
                     );
                     assert!(
-                        matches!(error, Error::Busy | Error::Closed | Error::Unavailable { .. }),
+                        matches!(
+                            error,
+                            Error::Busy | Error::Contended | Error::Closed | Error::Unavailable { .. }
+                        ),
                         "{error:?}"
                     );
                     if error.may_have_applied() {

@@ -4,6 +4,7 @@
 mod full_disks;
 mod helpers;
 mod logs;
+mod readiness;
 #[cfg(all(feature = "v3", feature = "connect"))]
 mod shedding;
 

@@ -66,6 +66,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         ttl_ms: Some(2),
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::UNRECORDED,
     };
     let (mut tree, mut effects) = (Tree::new(), Vec::new());
@@ -188,6 +189,7 @@ fn the_additions_of_version_2_keep_their_bytes() {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::UNRECORDED,
     };
     tree.apply(time, Command::Put(put), &mut Vec::new()).unwrap();

@@ -54,6 +54,7 @@ pub(super) fn put(path: &str, value: impl AsRef<[u8]>) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     }
 }

@@ -153,6 +153,7 @@ pub(crate) fn put(key: &str, number: usize) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        omits_value: false,
         facts: Facts::DATA,
     }
 }

@@ -163,6 +163,7 @@ pub(crate) fn refusal(refused: &TreeError) -> Refusal {
         TreeError::RootReadOnly { index } => (107, &spinney::Key::root(), index),
         TreeError::DirectoryNotEmpty { key, index } => (108, key, index),
         TreeError::TooDeep { .. } => panic!("no step goes as deep"),
+        TreeError::HasValue { .. } => panic!("no step omits its value"),
     };
     let (mismatch, current) = match refused {
         TreeError::CompareFailed { mismatch, current, .. } => (mismatch.cause(), current.as_ref().map(entry)),

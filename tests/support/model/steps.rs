@@ -44,7 +44,16 @@ pub(crate) fn create_initial_file(number: u64) -> Step {
     let (mode, value, ttl_ms) = (PutMode::Set, Value::default(), number.is_multiple_of(5).then_some(number));
     Step::Apply(
         0,
-        Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh: false, facts: Facts::DATA }),
+        Command::Put(PutCommand {
+            key,
+            mode,
+            value,
+            ttl_ms,
+            dir: false,
+            refresh: false,
+            omits_value: false,
+            facts: Facts::DATA,
+        }),
     )
 }
 
@@ -108,6 +117,7 @@ fn operation(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Operation> {
                 ttl_ms,
                 dir: bytes.ratio(1, 4)?,
                 refresh: bytes.ratio(1, 5)?,
+                omits_value: false,
                 facts: Facts::DATA,
             })
         }

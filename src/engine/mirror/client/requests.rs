@@ -419,6 +419,7 @@ mod tests {
                 ttl_ms: None,
                 dir: false,
                 refresh: false,
+                omits_value: false,
                 facts: Facts::DATA,
             }))
         };

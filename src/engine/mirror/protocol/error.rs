@@ -113,7 +113,7 @@ impl From<Error> for SentError {
             Error::Refused { key, reason } => Reason::Refused(key.clone(), reason.clone()),
             Error::Unauthorized { reason } => Reason::Unauthorized(reason.clone()),
             Error::NotUpgraded { member } => Reason::NotUpgraded(member.clone()),
-            Error::Busy => Reason::Busy,
+            Error::Busy | Error::Contended => Reason::Busy,
             Error::NoSpace { what } => Reason::NoSpace(what.clone()),
             Error::NoLeader => Reason::NoLeader,
             Error::TimedOut => Reason::TimedOut,

@@ -103,6 +103,7 @@ fn put(path: &str, refresh: bool) -> Operation {
         ttl_ms,
         dir: false,
         refresh,
+        omits_value: false,
         facts: Facts::DATA,
     })
 }

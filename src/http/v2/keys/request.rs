@@ -170,6 +170,7 @@ impl RequestParameters {
                     ttl_ms,
                     dir,
                     refresh: self.refresh,
+                    omits_value: false,
                     facts: Facts::DATA,
                 })
             }

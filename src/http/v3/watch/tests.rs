@@ -79,6 +79,7 @@ fn random_library_write(random: &mut Random) -> Command {
             ttl_ms,
             dir,
             refresh,
+            omits_value: false,
             facts: Facts::DATA,
         })
     };

@@ -136,6 +136,7 @@ impl Tree {
             dir: false,
             refresh,
             // Members of 0.11 run this command, too, and must be able to read the snapshot.
+            omits_value: false,
             facts: Facts::UNRECORDED,
         })?;
         self.protect(&effect.change.node, ttl_ms);

@@ -211,7 +211,16 @@ impl Store {
         };
         let put = |mode, value: &[u8], refresh| {
             let (key, value, ttl_ms) = (key.clone(), Value::new(value), Some(ttl.as_millis() as u64));
-            Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh, facts: Facts::DATA })
+            Command::Put(PutCommand {
+                key,
+                mode,
+                value,
+                ttl_ms,
+                dir: false,
+                refresh,
+                omits_value: false,
+                facts: Facts::DATA,
+            })
         };
         let command = match interference {
             Interference::Delete => {

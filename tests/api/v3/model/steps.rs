@@ -223,6 +223,7 @@ impl Steps {
                     ttl_ms,
                     dir,
                     refresh: self.random.one_in(5),
+                    omits_value: false,
                     facts: Facts::DATA,
                 })
             }

@@ -259,6 +259,7 @@ impl World {
             ttl_ms,
             dir: false,
             refresh,
+            omits_value: false,
             facts: Facts::DATA,
         };
         let deadline = time(self.now + self.request_timeout);

@@ -200,6 +200,7 @@ impl World {
             ttl_ms: None,
             dir: false,
             refresh: false,
+            omits_value: false,
             facts: Facts::DATA,
         };
         let request = match kind {
