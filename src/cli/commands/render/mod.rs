@@ -7,7 +7,8 @@
 //! - [`source`] keeps a local mirror of the keys that the templates read, and takes consistent views of it.
 //! - [`template`] turns a view into text. It gets the keys from a [`source::KeyReader`].
 //! - [`target`] writes the texts to temporary files, which the user's `--check` command examines in a
-//!   [`preview`]. Then it renames them into place, and the user's `--reload` command runs.
+//!   [`preview`]. Then it renames them into place, with the [`access`] rights of the old files, and the user's
+//!   `--reload` command runs.
 //!
 //! A working file must not be replaced with older data, or with data from a different cluster. So the
 //! [`state`] of each file contains the index that was rendered, and the store's *lineage*, which identifies a
@@ -15,6 +16,7 @@
 //!
 //! Start reading at [`update`], which makes one pass through these steps. [`watch`] repeats that pass.
 
+mod access;
 mod preview;
 mod source;
 mod state;

@@ -4,13 +4,13 @@
 //! rename then replaces the file atomically. No file is renamed until all are staged and checked, so that a
 //! full disk or a refused file leaves all of them as they were.
 
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
+use super::access::FileAccess;
 use super::state::{self, RenderState, StateDirectory};
 use crate::base::os::links::resolve;
 use crate::cli::args::Render;
@@ -150,9 +150,9 @@ fn finish_writing(replaced: &[&mut TargetFile<'_>]) {
 impl TargetFile<'_> {
     /// Stages `text`, unless the file already contains it. The staged file gets the permissions and owner of the
     /// output file, or those in `last_seen` if the output file has been deleted.
-    pub(super) fn stage(&mut self, text: &str, last_seen: Option<&Metadata>) -> io::Result<()> {
-        let old = if self.path.try_exists()? { Some(fs::metadata(&self.path)?) } else { None };
-        if old.is_none() || fs::read(&self.path)? != text.as_bytes() {
+    pub(super) fn stage(&mut self, text: &str, last_seen: Option<&FileAccess>) -> io::Result<()> {
+        let old = FileAccess::of(&self.path)?;
+        if !self.path.try_exists()? || fs::read(&self.path)? != text.as_bytes() {
             let model = old.as_ref().or(last_seen);
             self.staged = Some(write_temporary(&self.directory.path, text.as_bytes(), model)?);
         }
@@ -171,10 +171,10 @@ impl TargetFile<'_> {
         // `--state-dir` is on another file system, and a rename cannot cross file systems. So a copy has to
         // pass through a directory beside the output file.
         let content = fs::read(staged.path())?;
-        let model = staged.as_file().metadata()?;
+        let model = FileAccess::of(staged.path())?;
         let nearby = state::default_path(&self.path);
         state::create_directory(&nearby, 0o700)?;
-        let copy = write_temporary(&nearby, &content, Some(&model));
+        let copy = write_temporary(&nearby, &content, model.as_ref());
         let result = copy.and_then(|copy| Ok(copy.persist(&self.path)?));
         let _ = fs::remove_dir(nearby);
         result.map(drop)
@@ -191,16 +191,18 @@ impl TargetFile<'_> {
 
 /// Writes and fsyncs a temporary file in `directory`, with the permissions and owner of `model`. Without a
 /// model, only its owner can read it.
-fn write_temporary(directory: &Path, content: &[u8], model: Option<&Metadata>) -> io::Result<NamedTempFile> {
+fn write_temporary(
+    directory: &Path,
+    content: &[u8],
+    model: Option<&FileAccess>,
+) -> io::Result<NamedTempFile> {
     // A process that was killed may have left its temporary file behind.
     let _ = fs::remove_file(directory.join("new"));
     let mut new = tempfile::Builder::new().prefix("new").rand_bytes(0).tempfile_in(directory)?;
     new.write_all(content)?;
 
     if let Some(model) = model {
-        fchown(&new, Some(model.uid()), Some(model.gid()))
-            .map_err(|error| io::Error::other(format!("cannot keep its owner and group: {error}")))?;
-        new.as_file().set_permissions(model.permissions())?;
+        model.copy_to(new.as_file())?;
     }
     new.as_file().sync_all()?;
     Ok(new)

@@ -1,11 +1,11 @@
 //! The two steps of an update: [`Renderer::write_files`], and then [`Renderer::reload`].
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, Metadata};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use super::access::FileAccess;
 use super::preview::CheckPreview;
 use super::source::{RenderSource, Rendering};
 use super::state::RenderState;
@@ -28,7 +28,7 @@ pub(super) struct Renderer<'a> {
     pub(super) source: RenderSource,
     /// The permissions and owner that each output file had when it was last seen. A deleted file gets them
     /// back, because its program might otherwise be unable to read it.
-    last_seen: Vec<Option<Metadata>>,
+    last_seen: Vec<Option<FileAccess>>,
     installed: Option<InstalledTexts>,
 }
 
@@ -40,7 +40,7 @@ struct InstalledTexts {
 
 impl<'a> Renderer<'a> {
     pub(super) fn new(context: &'a CommandContext, flags: &'a Render, source: RenderSource) -> Self {
-        let last_seen = flags.files().map(|file| fs::metadata(file).ok().filter(Metadata::is_file)).collect();
+        let last_seen = flags.files().map(|file| FileAccess::of(file).unwrap_or_default()).collect();
         Self { context, flags, source, last_seen, installed: None }
     }
 
@@ -48,8 +48,8 @@ impl<'a> Renderer<'a> {
     pub(super) fn inspect_files(&mut self) -> bool {
         let mut all_exist = true;
         for (file, last_seen) in self.flags.files().zip(&mut self.last_seen) {
-            match fs::metadata(file) {
-                Ok(metadata) if metadata.is_file() => *last_seen = Some(metadata),
+            match FileAccess::of(file) {
+                Ok(Some(access)) => *last_seen = Some(access),
                 _ => all_exist = false,
             }
         }
