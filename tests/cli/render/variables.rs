@@ -96,7 +96,7 @@ fn a_later_directory_extends_maps_and_replaces_everything_else() {
     assert_eq!(run(patient_client(), &["--endpoints", &site.url, "mkdir", "/host/users"], "").0, 0);
 
     assert_eq!(site.render(&["--vars", "/site", "--vars", "/host"]).0, 0);
-    assert_eq!(site.read("out"), "9 -1 [9] [] {'/api': 8080, '/web': 9} {'file': 9}");
+    assert_eq!(site.read("out"), "9 -1 [9] {} {'/api': 8080, '/web': 9} {'file': 9}");
 }
 
 #[test]
@@ -124,4 +124,105 @@ fn a_used_value_with_template_code_is_refused() {
 
     store.set("/app/paths/spool", "/spool").unwrap();
     assert_eq!((site.render(&["--vars", "/app"]).0, site.read("out").as_str()), (0, "80 /spool"));
+}
+
+/// Renders `template` with the variables in `/app`, which must succeed.
+fn text_with_variables(site: &Site, template: &str) -> String {
+    site.write("in", template);
+    let (code, _, err) = site.render(&["--vars", "/app"]);
+    assert_eq!(code, 0, "{template}: {err}");
+    site.read("out")
+}
+
+#[test]
+fn every_map_and_list_has_the_decoded_names() {
+    let (store, _server, site) = start("");
+    for name in ["image%2Fpng", "%5Fdefault", "50%25", "%", "Z"] {
+        store.set(format!("/app/types/{name}"), 1).unwrap();
+    }
+    for names in [
+        "types",
+        "tree('/app').types",
+        "list('/app/types') | map(attribute='name')",
+        "glob('/app/*/*') | map(attribute='name')",
+    ] {
+        let text = text_with_variables(&site, &format!("{{{{ {names} | join(',') }}}}"));
+        assert_eq!(text, ",50%,Z,_default,image/png", "{names}");
+    }
+    assert_eq!(site.text("{{ get((list('/app/types') | last).key) }}"), "1");
+
+    store.set("/app/types/50%", 2).unwrap();
+    let twice = "/app/types/50% and /app/types/50%25 have the same name";
+    site.refuses(&["--vars", "/app"], 1, twice);
+    site.write("in", "{{ tree('/app') | json }}");
+    site.refuses(&[], 1, twice);
+}
+
+#[test]
+fn a_name_without_a_value_is_none_where_a_template_asks_for_one() {
+    let (store, _server, site) = start("");
+    store.set("/app/volume/size", 5).unwrap();
+    for name in [
+        "storageClass",
+        "namespace",
+        "debug",
+        "env",
+        "volume.class",
+        "volume['class']",
+        "tree('/app').volume.class",
+    ] {
+        for (template, expected) in [
+            ("{% if X %}class: {{ X }}{% elif not X %}no class{% endif %}", "no class"),
+            ("{{ 'a' if port and (X or port < 0) else 'b' }}", "b"),
+            ("{{ X or 'standard' }} {{ X or port }} {{ (X or []) | length }}", "standard 80 0"),
+            ("{{ X is none }} {{ X is not none }} {{ port is none }}", "true false false"),
+        ] {
+            assert_eq!(
+                text_with_variables(&site, &template.replace('X', name)),
+                expected,
+                "{name}: {template}"
+            );
+        }
+    }
+
+    for template in
+        ["{{ typo }}", "{{ typo and 1 }}", "{{ 1 if typo.a }}", "{{ 1 if typo > 2 }}", "{{ other or typo }}"]
+    {
+        site.write("in", template);
+        site.refuses(&["--vars", "/app"], 1, "in:1: ");
+    }
+
+    // The user has forgotten `--vars`.
+    site.write("in", "{% if port %}listen{% endif %}");
+    site.refuses(&[], 1, "`port` is undefined");
+}
+
+#[test]
+fn a_default_does_not_replace_a_switch_that_is_off() {
+    let (store, _server, site) = start("");
+    let template = "{{ ssl or 'on' }} {{ (tls or ssl) or 'on' }} {{ get('/app/ssl') or 1 }} {{ ssl | default('on', true) }}";
+    for (value, expected) in [("off", "off off off off"), ("no", "no no no no"), ("", "on on 1 on")] {
+        store.set("/app/ssl", value).unwrap();
+        assert_eq!(text_with_variables(&site, template), expected);
+    }
+
+    store.txn().set("/app/debug", "off").set("/app/verbose", "on").commit().unwrap();
+    site.write("in", "{{ debug or verbose }}");
+    site.refuses(&["--vars", "/app"], 1, "write `| bool` for a switch");
+}
+
+#[test]
+fn an_empty_directory_is_a_map_unless_it_is_marked_as_a_list() {
+    let (store, _server, site) = start("");
+    store.set("/app/pod/tolerations/_binding", "1 whole").unwrap();
+    assert_eq!(run(patient_client(), &["--endpoints", &site.url, "mkdir", "/app/pod/affinity"], "").0, 0);
+    for (template, expected) in [
+        ("{{ pod.affinity | tojson }} {{ pod.tolerations | tojson }}", "{} []"),
+        ("{{ pod | yaml }}", r#"{"affinity": {}, "tolerations": []}"#),
+        ("{{ pod.affinity is mapping }} {{ pod.tolerations is mapping }}", "true false"),
+        ("{{ pod.affinity + [1] }} {{ pod.affinity == [] }} {{ pod.affinity | sort | join }}", "[1] true "),
+        ("{{ pod.affinity | length }} {{ pod.affinity | dictsort }} {{ 1 in pod.affinity }}", "0 [] false"),
+    ] {
+        assert_eq!(text_with_variables(&site, template), expected, "{template}");
+    }
 }

@@ -1,5 +1,6 @@
 //! The functions with which a template reads the store, the environment and the host name.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::env::{self, VarError};
 use std::fmt;
@@ -12,6 +13,8 @@ use super::{Result, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::sort_items;
 use crate::cli::commands::render::source::KeyReader;
+use crate::cli::terminal;
+use crate::typed::convert::names::decode as decode_name;
 
 /// Environment variables in which the CLI, the library or etcdctl expect credentials.
 const CREDENTIAL_VARIABLES: [&str; 4] =
@@ -163,7 +166,7 @@ fn is_in_template(state: &State, name: &str) -> bool {
 /// Returns a map with the `name`, `key` and `value` of a node. A directory has no `value`.
 fn list_item(state: &State, node: &Node) -> Result<Value> {
     let value = if node.is_dir() { None } else { Some(("value", content(state, node)?)) };
-    let names = [("name", node.name().into()), ("key", node.key().as_str().into())];
+    let names = [("name", decode_name(node.name()).as_ref().into()), ("key", node.key().as_str().into())];
     Ok(Value::from_pairs(names.into_iter().chain(value)))
 }
 
@@ -178,17 +181,29 @@ fn content(state: &State, node: &Node) -> Result<Value> {
     }
 
     let mut pairs = Vec::new();
-    for child in children(node) {
-        pairs.push((Value::from(child.name()), content(state, child)?));
+    for (name, child) in map_entries(node)? {
+        pairs.push((Value::from(name.as_ref()), content(state, child)?));
     }
     Ok(DirectoryMap::value(pairs))
 }
 
-/// Iterates over the children of `directory` by name, or by number if they are a list.
+/// Iterates over the children of `directory` by their decoded names, or by number if they are a list.
 pub(super) fn children(directory: &Node) -> impl Iterator<Item = &Node> {
     let mut children: Vec<_> = directory.children().map(|child| (child.name(), child)).collect();
+    children.sort_by_key(|(name, _)| decode_name(name));
     sort_items(&mut children);
     children.into_iter().map(|(_, child)| child)
+}
+
+/// Returns the [`children`] of `directory` with their names in a map, such as `image/png` for `image%2Fpng`.
+/// Fails if two of them spell the same name, as `50%` and `50%25` do.
+pub(super) fn map_entries(directory: &Node) -> Result<Vec<(Cow<'_, str>, &Node)>> {
+    let entries = Vec::from_iter(children(directory).map(|child| (decode_name(child.name()), child)));
+    if let Some([(_, one), (_, other)]) = entries.array_windows().find(|[left, right]| left.0 == right.0) {
+        let [one, other] = [one, other].map(|node| terminal::name(node.key()));
+        return Err(invalid(format!("{one} and {other} have the same name in a map; remove one of them")));
+    }
+    Ok(entries)
 }
 
 /// A directory as a map that keeps the order of a list. minijinja's own maps sort their names as text.

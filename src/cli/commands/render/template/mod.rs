@@ -74,18 +74,22 @@ impl Template {
             let what = "a #jinja2: line sets no options; remove it, and use --trim-blocks";
             return Err(CommandFailure::plain(message(name, Some(1), what)));
         }
+
+        let has_variables = !variables.is_empty();
         let build = |trim_blocks| {
             let mut environment = new_environment(trim_blocks);
 
             // Report syntax errors in the text that the user has written, before it is changed.
             environment.template_from_named_str(name, source).map_err(|error| failure(name, &error))?;
-            let source = operators::rewrite(source);
+            let source = operators::rewrite(source, has_variables);
+            if has_variables {
+                remove_uncalled_functions(&mut environment, &source);
+            }
             environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
             Ok::<_, CommandFailure>(environment)
         };
 
         // Templates with variables are usually written for Ansible, where a block swallows its line break.
-        let has_variables = !variables.is_empty();
         let environment = build(trim_blocks.unwrap_or(has_variables))?;
         let mut untrimmed = None;
         if has_variables && trim_blocks.is_none() {
@@ -138,6 +142,15 @@ fn new_environment(trim_blocks: bool) -> Environment<'static> {
     switches::install(&mut environment);
     environment.set_unknown_method_callback(strict::call_method);
     environment
+}
+
+/// Removes the built-in functions that `source` does not call. Otherwise, a missing variable named `debug` or
+/// `namespace` would be that function, which is true in a condition.
+fn remove_uncalled_functions(environment: &mut Environment<'static>, source: &str) {
+    let names = Vec::from_iter(environment.globals().map(|(name, _)| name.to_owned()));
+    for name in names.iter().filter(|name| !is_called(name, source)) {
+        environment.remove_global(name);
+    }
 }
 
 /// Returns the number of the first line of `trimmed` that consists of several non-empty lines of `untrimmed`.

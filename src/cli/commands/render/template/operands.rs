@@ -10,7 +10,7 @@ use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, ErrorKind, State};
 
 use super::strict::{call_builtin, check_complete, check_defined};
-use super::variables::as_map;
+use super::variables::as_list;
 use super::{Result, invalid};
 use crate::typed::convert::scalar::{float as parse_float, parse_bool};
 
@@ -127,7 +127,7 @@ fn converted(left: &Value, right: &Value) -> [Value; 2] {
         let converted = match (operand.as_str(), other.kind()) {
             (Some(text), ValueKind::Number) => number(text),
             (Some(text), ValueKind::Bool) => parse_bool(text).map(Value::from),
-            (None, ValueKind::Map) => Some(as_map(operand)),
+            (None, ValueKind::Seq) => Some(as_list(operand)),
             _ => None,
         };
         converted.unwrap_or_else(|| operand.clone())
@@ -169,5 +169,5 @@ fn summand(state: &State, value: &Value) -> Result<Vec<Value>> {
             "`+` got a number that is stored as text; convert it with `| int` or `| float`, or concatenate with `~`",
         ));
     }
-    Ok(vec![value.clone()])
+    Ok(vec![as_list(value)])
 }

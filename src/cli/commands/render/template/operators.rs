@@ -19,12 +19,13 @@ const CALCULATIONS: [&str; 8] = ["+", "-", "~", "*", "/", "//", "%", "**"];
 /// The words that are keywords after an operand. Elsewhere they are names, as in `route.if`.
 const INFIX_WORDS: [&str; 8] = ["and", "else", "if", "in", "is", "not", "or", "recursive"];
 
-pub(super) fn rewrite(source: &str) -> String {
+/// Returns the new source. `has_variables` is true with `--vars`.
+pub(super) fn rewrite(source: &str, has_variables: bool) -> String {
     let (tags, end) = tags(source);
     let mut output = String::new();
     for (position, tag) in tags.iter().enumerate() {
         output += tag.before;
-        let mut writer = TagWriter { output: &mut output };
+        let mut writer = TagWriter { output: &mut output, has_variables };
         match tag.keyword {
             "if" | "elif" => {
                 let printed = printed_in_branch(&tags[position + 1..]);
@@ -64,6 +65,8 @@ enum Usage<'a> {
     Value,
     /// The left side of an `or` that selects a value.
     FirstChoice,
+    /// The left side of an `or` that ends with a literal default, as in `ssl or "on"`. A stored `off` is a value here.
+    BeforeDefault,
     /// Only the truth of the result matters. If it is true, the expressions in `printed` are printed.
     Condition {
         printed: &'a [&'a [Token<'a>]],
@@ -73,6 +76,8 @@ enum Usage<'a> {
 /// Writes the new code of one tag.
 struct TagWriter<'a> {
     output: &'a mut String,
+    /// Whether a plain name can be a key. Otherwise, an undefined name is a mistake even in a condition.
+    has_variables: bool,
 }
 
 impl TagWriter<'_> {
@@ -105,11 +110,15 @@ impl TagWriter<'_> {
 
     /// Writes `a and not b or c`.
     fn logic(&mut self, tokens: &[Token<'_>], usage: Usage<'_>) {
+        let has_default = ends_with_default(tokens);
         for (part, operator) in split(tokens, |token| token.is_infix(&["and", "or"])) {
             let negations = part.iter().take_while(|token| token.text == "not").count();
             let usage = match (usage, text_of(operator)) {
                 _ if negations > 0 => Usage::Condition { printed: &[] },
-                (Usage::Value | Usage::FirstChoice, "and") => Usage::Condition { printed: &[] },
+                (Usage::Value | Usage::FirstChoice | Usage::BeforeDefault, "and") => {
+                    Usage::Condition { printed: &[] }
+                }
+                (Usage::Value, "or") if has_default => Usage::BeforeDefault,
                 (Usage::Value, "or") => Usage::FirstChoice,
                 _ => usage,
             };
@@ -132,14 +141,31 @@ impl TagWriter<'_> {
         if !is_computed(tokens) {
             return self.calculation(tokens);
         }
+        if let Some((tested, test)) = split_none_test(tokens) {
+            self.optional(tested);
+            return self.copy(test);
+        }
 
-        match usage {
-            Usage::Value => self.calculation(tokens),
-            Usage::FirstChoice => self.call_boxed(switches::FIRST_CHOICE, tokens),
+        let (function, end) = match usage {
+            Usage::Value => return self.calculation(tokens),
+            Usage::BeforeDefault => return self.optional(tokens),
+            Usage::FirstChoice => (switches::FIRST_CHOICE, ")[0]"),
             Usage::Condition { printed } if printed.iter().any(|expression| prints(expression, tokens)) => {
-                self.call(switches::PRINTED_CONDITION, tokens);
+                (switches::PRINTED_CONDITION, ")")
             }
-            Usage::Condition { .. } => self.call(switches::CONDITION, tokens),
+            Usage::Condition { .. } => (switches::CONDITION, ")"),
+        };
+        self.output.extend([" ", function, "("]);
+        self.optional(tokens);
+        self.output.push_str(end);
+    }
+
+    /// Writes an operand that is `none` if it names a missing key.
+    fn optional(&mut self, tokens: &[Token<'_>]) {
+        if is_lookup(tokens) && (self.has_variables || tokens.len() > 1) {
+            self.call_boxed(switches::OPTIONAL, tokens);
+        } else {
+            self.calculation(tokens);
         }
     }
 
@@ -231,6 +257,28 @@ fn text_of<'a>(operator: Option<&Token<'a>>) -> &'a str {
 /// Returns true if `operand` may be a stored value. A literal needs no check, because its author chose its type.
 fn is_computed(operand: &[Token<'_>]) -> bool {
     operand.first().is_some_and(|first| !first.is_literal())
+}
+
+/// Returns true if `operand` only looks a value up, as `db.port` and `tree("/app")["port"]` do.
+fn is_lookup(operand: &[Token<'_>]) -> bool {
+    let is_step = |token: &Token<'_>| {
+        matches!(token.text, "." | "(" | "[")
+            || token.text.starts_with(is_in_word) && !token.is_infix(&["is"])
+    };
+    is_computed(operand) && operand.iter().all(is_step)
+}
+
+/// Splits `a.b is none` or `a.b is not none` into the lookup and the test.
+fn split_none_test<'a>(operand: &'a [Token<'a>]) -> Option<(&'a [Token<'a>], &'a [Token<'a>])> {
+    let (tested, test) = operand.split_at(operand.iter().position(|token| token.is_infix(&["is"]))?);
+    let is_none_test =
+        matches!(Vec::from_iter(test.iter().map(|token| token.text))[..], [_, "none"] | [_, "not", "none"]);
+    (is_none_test && is_lookup(tested)).then_some((tested, test))
+}
+
+/// Returns true if `expression` ends with `or` and a string or a number.
+fn ends_with_default(expression: &[Token<'_>]) -> bool {
+    matches!(expression, [.., operator, last] if operator.is_infix(&["or"]) && last.is_literal())
 }
 
 /// Returns true if `expression` prints the value that `condition` tests, apart from filters and concatenated text.

@@ -12,7 +12,6 @@ use std::sync::LazyLock;
 use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{AutoEscape, Environment, ErrorKind, State, escape_formatter, filters, tests};
 
-use super::variables::as_map;
 use super::{FUEL_MAX, Result, invalid, ordering};
 
 /// The maximum nesting depth of a value that is passed to a template filter. It equals minijinja's own
@@ -152,7 +151,6 @@ pub(super) fn add_filter(
         }
 
         match input {
-            _ if matches!(name, "items" | "dictsort") => arguments[0] = as_map(&arguments[0]),
             FilterInput::Container | FilterInput::Complete => {}
             FilterInput::Text => arguments[0] = printable(&arguments[0])?,
             FilterInput::Texts => arguments = arguments.iter().map(printable).collect::<Result<_>>()?,
@@ -335,8 +333,7 @@ pub(super) fn call_method(
     method: &str,
     arguments: &[Value],
 ) -> Result<Value> {
-    let value = as_map(value);
-    let all = [std::slice::from_ref(&value), arguments].concat();
+    let all = [std::slice::from_ref(value), arguments].concat();
     match (value.kind(), method, arguments) {
         (ValueKind::Map, "items", []) => state.apply_filter("items", &all),
         (ValueKind::Map, "keys", []) => state.apply_filter("list", &all),
@@ -348,7 +345,7 @@ pub(super) fn call_method(
         }
         (ValueKind::String, "lower" | "upper" | "replace" | "split", _) => state.apply_filter(method, &all),
         (ValueKind::String, "strip", _) => state.apply_filter("trim", &all),
-        (ValueKind::String, "join", [items]) => state.apply_filter("join", &[items.clone(), value]),
+        (ValueKind::String, "join", [items]) => state.apply_filter("join", &[items.clone(), value.clone()]),
         (ValueKind::String, "startswith", [_]) => state.perform_test("startingwith", &all).map(Value::from),
         (ValueKind::String, "endswith", [_]) => state.perform_test("endingwith", &all).map(Value::from),
         _ => Err(ErrorKind::UnknownMethod.into()),

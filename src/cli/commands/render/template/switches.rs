@@ -2,6 +2,9 @@
 //!
 //! The store does not record whether a file had the boolean `no` or the text `"no"`. Where a template could
 //! mean either, it fails.
+//!
+//! Nor does the store hold `null`: a name without a value in a file has no key. So where a template asks whether a name
+//! has a value, a missing one is `none`.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, State, filters};
@@ -15,15 +18,20 @@ pub(super) const CONDITION: &str = "_condition";
 /// The template function `_printed_condition(value)`, for a condition that decides whether its own value is
 /// printed, as in `{% if a %}{{ a }}{% endif %}`.
 pub(super) const PRINTED_CONDITION: &str = "_printed_condition";
-/// The template function `_first_choice(value)`, for the left side of an `or` that selects a value. It returns
-/// `[value]`, because `{{ root_login or "yes" }}` must not turn a stored `no` into `yes`.
+/// The template function `_first_choice(value)`, for the left side of `{{ a or b }}`. It returns `[value]`, and
+/// refuses `no`: `b` may be a default that must not replace it, or a second switch that should.
 pub(super) const FIRST_CHOICE: &str = "_first_choice";
+/// The template function `_optional(value)`. It returns `[value]`, or `[none]` for a missing key.
+pub(super) const OPTIONAL: &str = "_optional";
 
 const REMEDY: &str = "write `| bool` for a switch, or test `!= \"\"` for text";
 
 /// Call this after `strict::install`, because it replaces some of those filters and tests.
 pub(super) fn install(environment: &mut Environment<'static>) {
     environment.add_function(CONDITION, condition);
+    environment.add_function(OPTIONAL, |value: &Value| {
+        vec![if value.is_undefined() { Value::from(()) } else { value.clone() }]
+    });
     install_refusals(environment);
     install_selections(environment);
 
@@ -50,15 +58,6 @@ fn install_refusals(environment: &mut Environment<'static>) {
         refuse_if_off(value, "is not replaced by an `or` outside of a condition")?;
         check_defined(state, value).map(|()| vec![value.clone()])
     });
-
-    for name in ["default", "d"] {
-        environment.add_filter(name, |state: &State, value: &Value, arguments: Rest<Value>| {
-            if arguments.get(1).is_some_and(Value::is_true) {
-                refuse_if_off(value, "is not replaced by `default(…, true)`")?;
-            }
-            filters::default(state, value, arguments)
-        });
-    }
 }
 
 fn refuse_if_off(value: &Value, problem: &str) -> Result<()> {
@@ -99,7 +98,7 @@ fn install_selections(environment: &mut Environment<'static>) {
 }
 
 /// Converts `value` for use in a condition. A value that is already false is returned unchanged, because
-/// `and` yields that value, and a missing key must remain an error.
+/// `and` yields that value, and an undefined one must remain an error.
 fn condition(value: &Value) -> Value {
     if value.is_true() { Value::from(!is_off(value)) } else { value.clone() }
 }

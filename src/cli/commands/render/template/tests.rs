@@ -480,7 +480,9 @@ fn a_switch_is_a_boolean_in_every_kind_of_condition() {
         }
     }
 
-    for text in ["{% if x or typo %}{% endif %}", "{{ typo or x }}", "{{ typo + x }}", "{{ x + typo }}"] {
+    for text in
+        ["{% if x or typo.a %}{% endif %}", "{{ x and 1 or typo }}", "{{ typo + x }}", "{{ x + typo }}"]
+    {
         let error = render_with_x("off", text).unwrap_err();
         assert!(error.contains("`typo` is undefined"), "{text}: {error}");
     }
@@ -497,8 +499,12 @@ fn a_switch_is_text_outside_of_conditions() {
 #[test]
 fn an_ambiguous_use_of_a_value_is_refused() {
     for (value, text, reason) in [
-        ("no", "\n{{ x or 'yes' }}", "in:2: text such as `false`, `no` or `0` is not replaced"),
-        ("no", "{{ x | default('yes', true) }}", "is not replaced"),
+        (
+            "no",
+            "\n{{ x or get('/unset', 'yes') }}",
+            "in:2: text such as `false`, `no` or `0` is not replaced",
+        ),
+        ("no", "{{ x or 'a' in 'abc' }}", "is not replaced"),
         ("no", "{% if x is defined and x %}login {{ x | lower }}{% endif %}", "is not printed"),
         ("no", "{{ 'login ' ~ x if x }}", "is not printed"),
         ("04", "{{ x * 2 }}", "`| int`"),

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use minijinja::value::{Enumerator, Object, ObjectRepr, Value};
+use minijinja::value::{Enumerator, Object, Value};
 
-use super::functions::{DirectoryMap, children, text};
+use super::functions::{DirectoryMap, children, map_entries, text};
 use super::{Result, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::item_rank;
 use crate::cli::commands::render::source::KeyReader;
 use crate::cli::terminal;
-use crate::typed::convert::names::decode as decode_name;
+use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
 /// Returns the name and the value of each variable. Fails if a variable that is `used` contains template code.
 pub(super) fn read(
@@ -25,7 +25,7 @@ pub(super) fn read(
     let roots = directories.iter().map(|directory| root(keys, directory)).collect::<Result<Vec<_>>>()?;
 
     let mut variables = Vec::new();
-    for (name, layers) in entries(&roots) {
+    for (name, layers) in entries(&roots)? {
         let mut unfilled = Vec::new();
         let value = typed(&layers, &mut unfilled)?;
         if used.contains(&name) && !unfilled.is_empty() {
@@ -47,19 +47,18 @@ fn root(keys: &KeyReader, directory: &str) -> Result<Node> {
 }
 
 /// Returns each name in `directories` with the nodes that make up its value: one node, or several maps.
-fn entries<'a>(
-    directories: impl IntoIterator<Item = &'a Node>,
-) -> impl Iterator<Item = (String, Vec<&'a Node>)> {
-    let mut entries = BTreeMap::<&str, Vec<&Node>>::new();
-    for child in directories.into_iter().flat_map(children) {
-        let layers = entries.entry(child.name()).or_default();
-        if !is_map(child) || !layers.iter().copied().all(is_map) {
-            layers.clear();
+fn entries<'a>(directories: impl IntoIterator<Item = &'a Node>) -> Result<BTreeMap<String, Vec<&'a Node>>> {
+    let mut entries = BTreeMap::<String, Vec<&Node>>::new();
+    for directory in directories {
+        for (name, child) in map_entries(directory)? {
+            let layers = entries.entry(name.into_owned()).or_default();
+            if !is_map(child) || !layers.iter().copied().all(is_map) {
+                layers.clear();
+            }
+            layers.push(child);
         }
-        layers.push(child);
     }
-    // `import` has encoded the names that a key cannot have, such as `/api`.
-    entries.into_iter().map(|(name, layers)| (decode_name(name).into_owned(), layers))
+    Ok(entries)
 }
 
 /// Converts one of the [`entries`], and adds the keys whose values contain template code to `unfilled`. The
@@ -75,7 +74,7 @@ fn typed(layers: &[&Node], unfilled: &mut Vec<String>) -> Result<Value> {
         [list] if !is_map(list) => children(list).map(|item| typed(&[item], unfilled)).collect(),
         maps => {
             let mut pairs = Vec::new();
-            for (name, layers) in entries(maps.iter().copied()) {
+            for (name, layers) in entries(maps.iter().copied())? {
                 pairs.push((name.into(), typed(&layers, unfilled)?));
             }
             Ok(if pairs.is_empty() { Value::from_object(EmptyDirectory) } else { DirectoryMap::value(pairs) })
@@ -83,10 +82,13 @@ fn typed(layers: &[&Node], unfilled: &mut Vec<String>) -> Result<Value> {
     }
 }
 
-/// Returns true for a directory that is empty, or has a name that is not the number of a list item.
+/// Returns true for a directory with a name that is not the number of a list item, and for an empty directory that
+/// is not marked as a list.
 fn is_map(node: &Node) -> bool {
-    let is_empty = node.children().next().is_none();
-    node.is_dir() && (is_empty || node.children().any(|child| item_rank(child.name()).is_none()))
+    if node.children().next().is_some() {
+        return node.children().any(|child| item_rank(child.name()).is_none());
+    }
+    node.is_dir() && node.child(BINDING_NAME).and_then(Node::text) != Some(WHOLE_LIST)
 }
 
 fn has_template_code(text: &str) -> bool {
@@ -102,25 +104,21 @@ fn scalar(text: &str) -> Option<Value> {
     text.parse::<i128>().ok().filter(|number| number.to_string() == text).map(Value::from)
 }
 
-/// The store cannot tell an empty list from an empty map. An empty directory is therefore a list, which
-/// [`as_map`] turns into a map.
+/// An empty directory that is not marked as a list. It is a map, but [`as_list`] lets it stand in for a list, because
+/// it may be a list whose last item was deleted.
 #[derive(Debug)]
 struct EmptyDirectory;
 
 impl Object for EmptyDirectory {
-    fn repr(self: &Arc<Self>) -> ObjectRepr {
-        ObjectRepr::Seq
-    }
-
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Seq(0)
+        Enumerator::Empty
     }
 }
 
-/// Converts an empty directory to an empty map, for a context that needs a map. Other values are unchanged.
-pub(super) fn as_map(value: &Value) -> Value {
+/// Converts an empty directory to an empty list, for a context that needs a list. Other values are unchanged.
+pub(super) fn as_list(value: &Value) -> Value {
     match value.downcast_object_ref::<EmptyDirectory>() {
-        Some(EmptyDirectory) => DirectoryMap::value(Vec::new()),
+        Some(EmptyDirectory) => Vec::<Value>::new().into(),
         None => value.clone(),
     }
 }
