@@ -289,7 +289,7 @@ fn a_refused_key_is_named_without_its_value() {
         ),
         ("", &[("a/b", "secret"), ("a__b", "secret")], "/a/app/a__b gives A__B, but so does /a/app/a/b"),
         ("APP", &[("a__b", "secret")], "/a/app/a__b gives APP__A__B, but programs cannot read"),
-        ("", &[("path=x", "secret")], "/a/app/path=x gives PATH=X, but programs cannot read"),
+        ("", &[("größe", "secret")], "/a/app/größe gives GRößE, but programs cannot read"),
         ("APP", &[("a", "secret\0")], "/a/app/a gives APP__A, but its value has a NUL"),
         ("APP", &[("a", &long)], "/a/app/a gives APP__A, but the limit is 128 KiB"),
     ] {

@@ -2,7 +2,8 @@
 //! run`, and adapts the connection variables to etcdctl.
 //!
 //! With the prefix `APP`, the key `db/url` becomes `APP__DB__URL`. `SettingsBuilder::environment` uses the
-//! same naming scheme when it reads variables.
+//! same naming scheme when it reads variables. A name consists of letters, digits and `_`, because shells such as dash
+//! do not pass other variables on.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -15,7 +16,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::cli::terminal;
 use crate::settings::variable_key;
-use crate::typed::convert::source::is_variable_for;
+use crate::typed::convert::names::decode as decode_name;
 
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
@@ -32,14 +33,19 @@ const REFUSALS_MAX: usize = 50;
 /// contact another host. A key may set such a variable only if the user allows it. A `*` at either end of a
 /// name matches any text.
 const DANGEROUS_VARIABLES: &str = "LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
-    SHELL SHELLOPTS BASH* ENV IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
+    SHELL SHELLOPTS BASH* IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
     PYTHON* PERL* RUBY* GEM_* BUNDLE_* NODE_OPTIONS NODE_EXTRA_* NODE_TLS_* NPM_CONFIG_* *JAVA_OPTIONS JAVA_* LUA_* \
     PHPRC PHP_INI_* DOTNET_* CORECLR_* OPENSSL_* SSL_CERT_* *CA_BUNDLE *_PROXY ETCD* SPINNEY_*";
 
-/// Common names that match [`DANGEROUS_VARIABLES`] only by their spelling.
+/// Common names that match [`DANGEROUS_VARIABLES`], but choose neither code nor a host.
 const ORDINARY_VARIABLES: &str = "GIT_SHA GIT_SHA1 GIT_HASH GIT_COMMIT GIT_COMMIT_* GIT_REV GIT_REVISION GIT_REF GIT_BRANCH \
-    GIT_TAG GIT_VERSION GIT_REPO* GIT_URL GIT_TOKEN SSH_HOST SSH_PORT SSH_USER PYTHONUNBUFFERED \
-    PYTHONDONTWRITEBYTECODE PYTHON_VERSION RUBY_VERSION JAVA_VERSION BUNDLE_ID LESSON* TRUST_PROXY";
+    GIT_TAG GIT_VERSION GIT_REPO* GIT_URL GIT_TOKEN GIT_USER GIT_USERNAME GIT_AUTHOR_* GIT_COMMITTER_* \
+    SSH_HOST SSH_PORT SSH_USER SSH_USERNAME MALLOC_ARENA_MAX JAVA_VERSION BUNDLE_ID LESSON* \
+    PYTHONUNBUFFERED PYTHONDONTWRITEBYTECODE PYTHONFAULTHANDLER PYTHONHASHSEED PYTHONUTF8 PYTHON_ENV PYTHON_VERSION \
+    RUBY_ENV RUBY_VERSION RUBY_GC_HEAP_* RUBY_YJIT_ENABLE NPM_CONFIG_LOGLEVEL NPM_CONFIG_PRODUCTION \
+    DOTNET_ENVIRONMENT DOTNET_VERSION DOTNET_NOLOGO DOTNET_CLI_TELEMETRY_OPTOUT DOTNET_RUNNING_IN_CONTAINER \
+    DOTNET_GCSERVER DOTNET_GCHEAP* DOTNET_SYSTEM_GLOBALIZATION_INVARIANT DOTNET_USE_POLLING_FILE_WATCHER \
+    NO_PROXY TRUST_PROXY TRUSTED_PROXY BEHIND_PROXY REVERSE_PROXY USE_PROXY ENABLE_PROXY";
 
 /// Words for data, as opposed to code. They make a name such as `DB_PATH` or `APP_LOG_PATH` ordinary. Any
 /// other path is dangerous, because too many programs load code from a path variable, such as `GCONV_PATH` or
@@ -86,8 +92,12 @@ pub(crate) fn read(layers: &[VariableLayer], allowed: &[String]) -> Result<Varia
             variables.insert(name.clone(), value.to_owned());
 
             // Such a key may come from a .env file, whose program expects the exact name, as `TF_VAR_region`.
-            if layer.prefix.is_empty() && file.key().parent().as_ref() == Some(layer.directory) {
-                variables.insert(file.name().to_owned(), value.to_owned());
+            let exact_name = decode_name(file.name());
+            if layer.prefix.is_empty()
+                && file.key().parent().as_ref() == Some(layer.directory)
+                && exact_name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=')
+            {
+                variables.insert(exact_name.into_owned(), value.to_owned());
             }
         }
     }
@@ -108,15 +118,17 @@ fn name_files<'a>(
     let prefix = layer.prefix;
     let mut files = BTreeMap::new();
     for file in &layer.files {
-        let path: Vec<_> = file.key().parts().skip(layer.directory.parts().count()).collect();
+        let parts = variable_parts(file.key(), layer.directory);
         let name = name_of(file.key(), layer.directory, prefix);
 
         let problem = if let Some(other) = files.insert(name.clone(), file) {
             format!("so does {}; rename one of them", terminal::name(other.key()))
-        } else if !is_readable_name(&name, prefix, &path) {
+        } else if !is_readable_name(&name, prefix, &parts) {
             "programs cannot read that name as this key; rename the key".to_owned()
         } else if prefix.is_empty() && is_dangerous(&name) && !allowed.contains(&name) {
             format!("that variable changes how programs run; use a prefix, or --allow {name}")
+        } else if name.starts_with(|first: char| first.is_ascii_digit()) && !allowed.contains(&name) {
+            format!("a shell drops a name that begins with a digit; use a prefix, or --allow {name}")
         } else {
             continue;
         };
@@ -127,9 +139,27 @@ fn name_files<'a>(
 
 /// Returns the name of the variable for `key`, which lies below the `--env` directory `directory`.
 pub(crate) fn name_of(key: &Key, directory: &Key, prefix: &str) -> String {
-    let path: Vec<_> = key.parts().skip(directory.parts().count()).collect();
-    let name = path.join("__").to_ascii_uppercase().replace('-', "_");
+    let name = variable_parts(key, directory).join("__");
     if prefix.is_empty() { name } else { format!("{prefix}__{name}") }
+}
+
+/// Returns the names from `directory` down to `key`, as a variable spells them.
+fn variable_parts(key: &Key, directory: &Key) -> Vec<String> {
+    key.parts().skip(directory.parts().count()).map(|name| variable_part(&decode_name(name))).collect()
+}
+
+/// Spells `name` in upper case, with `_` for punctuation. Adjacent punctuation, as in `hosts[0].port`, gives only one
+/// `_`, because two would separate levels.
+fn variable_part(name: &str) -> String {
+    let mut part = String::new();
+    for character in name.chars() {
+        if character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii() {
+            part.push(character.to_ascii_uppercase());
+        } else if !part.ends_with('_') {
+            part.push('_');
+        }
+    }
+    part
 }
 
 fn refusal(file: &Node, variable: &str, problem: &str) -> String {
@@ -137,9 +167,9 @@ fn refusal(file: &Node, variable: &str, problem: &str) -> String {
 }
 
 /// Returns true if `name` is a valid name for an environment variable. With a `prefix`, the name must also
-/// convert back to the key at `path`. For example, the key `a__b` fails, because it would be read as `a/b`.
-fn is_readable_name(name: &str, prefix: &str, path: &[&str]) -> bool {
-    if !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=') {
+/// split into the same `parts` again. For example, the key `a__b` fails, because it would be read as `a/b`.
+fn is_readable_name(name: &str, prefix: &str, parts: &[String]) -> bool {
+    if !name.is_ascii() || parts.iter().any(String::is_empty) {
         return false;
     }
     if prefix.is_empty() {
@@ -147,7 +177,7 @@ fn is_readable_name(name: &str, prefix: &str, path: &[&str]) -> bool {
     }
 
     let Some(key) = variable_key(&Key::root(), prefix, name) else { return false };
-    key.parts().count() == path.len() && key.parts().zip(path).all(|(part, name)| is_variable_for(part, name))
+    key.parts().map(str::to_ascii_uppercase).eq(parts.iter().map(String::as_str))
 }
 
 fn is_dangerous(name: &str) -> bool {

@@ -231,3 +231,50 @@ fn names_with_an_underscore_are_passed_except_for_the_records_of_the_library() {
     let printed = site.run("spinney run --env /app -- env | grep ^APP_ | sort").1;
     assert_eq!(printed, "APP___DB__URL=1\nAPP___TOKEN=1\n");
 }
+
+#[test]
+fn names_are_decoded_and_survive_a_shell() {
+    let site = Site::new();
+    for key in ["server.port", "hosts[0].name", "types/image%2Fpng", "pools/%5Fdefault", "pools/50%25"] {
+        site.store.set(format!("/app/{key}"), 1).unwrap();
+    }
+    let printed = site.run("spinney run --env /app -- sh -c env | grep ^APP_ | LC_ALL=C sort").1;
+    assert_eq!(
+        printed,
+        "APP__HOSTS_0_NAME=1\nAPP__POOLS__50_=1\nAPP__POOLS___DEFAULT=1\nAPP__SERVER_PORT=1\nAPP__TYPES__IMAGE_PNG=1\n"
+    );
+    let exact = site.run("spinney run --env /app --prefix '' -- printenv SERVER_PORT server.port");
+    assert_eq!(exact, (0, "1\n1\n".to_owned()));
+
+    for (key, problem) in [
+        ("server_port", "gives SERVER_PORT, but so does /app/server.port"),
+        ("%4CD.PRELOAD", "gives LD_PRELOAD, but that variable changes how programs run"),
+        ("2fa", "a shell drops a name that begins with a digit"),
+        ("%", "programs cannot read that name"),
+    ] {
+        site.store.set(format!("/app/{key}"), 1).unwrap();
+        let (code, said) = site.run("spinney run --env /app --prefix '' -- true");
+        assert!(code == 125 && said.contains(problem), "{key}: {said}");
+    }
+
+    // The exact name would set PATH.
+    site.store.set("/other/PATH=x", 1).unwrap();
+    let printed = site.run("spinney run --env /other --prefix '' -- env | grep -e ^PATH_X -e ^PATH=x").1;
+    assert_eq!(printed, "PATH_X=1\n");
+}
+
+#[test]
+fn common_variables_of_applications_need_no_permission() {
+    let site = Site::new();
+    let names = ["NO_PROXY", "ENV", "DOTNET_ENVIRONMENT", "MALLOC_ARENA_MAX"];
+    for name in names {
+        site.store.set(format!("/app/{name}"), 1).unwrap();
+    }
+    let run = format!("spinney run --env /app --prefix '' -- printenv {}", names.join(" "));
+    assert_eq!(site.run(&run), (0, "1\n".repeat(names.len())));
+
+    for name in ["HTTPS_PROXY", "BASH_ENV", "DOTNET_STARTUP_HOOKS"] {
+        site.store.set(format!("/app/{name}"), 1).unwrap();
+        assert!(site.run(&run).1.contains(&format!("--allow {name}")), "{name}");
+    }
+}
