@@ -49,6 +49,18 @@ fn a_backup_is_replaced_only_by_one_that_continues_its_data() {
 }
 
 #[test]
+fn a_stale_backup_requires_root_too() {
+    let (server, scratch) = (with_services(), directory());
+    let file = scratch.path().join("a.snap");
+    good(&server, &["user", "add", "root:secret"]);
+    good(&server, &["auth", "enable"]);
+
+    let (code, _, err) = on(&server, &["snapshot", "save", "--stale", text(&file)]);
+    assert!(code == 4 && err.contains("Only users with the role root") && !file.exists(), "{err}");
+    good(&server, &["-u", "root:secret", "snapshot", "save", "--stale", text(&file)]);
+}
+
+#[test]
 fn a_snapshot_restores_everything_to_a_server() {
     let server = with_services();
     let (scratch, user) = (directory(), "root:secret");

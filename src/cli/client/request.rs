@@ -69,7 +69,7 @@ impl Request {
         }
     }
 
-    pub(super) fn query(mut self, query: String) -> Self {
+    pub(crate) fn query(mut self, query: String) -> Self {
         self.query = query;
         self
     }

@@ -39,7 +39,7 @@ use crate::store::{BackupInfo, Store};
 
 pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result<(), CommandFailure> {
     match command {
-        SnapshotCommand::Save { file } => save(context, file),
+        SnapshotCommand::Save { file, stale } => save(context, file, *stale),
         SnapshotCommand::Status { file } => status(context, file),
         SnapshotCommand::Restore(flags) => restore(context, flags),
     }
@@ -79,8 +79,8 @@ fn open(path: &Path) -> Result<(BufReader<File>, u64), CommandFailure> {
     opened.map_err(|error| CommandFailure::plain(format_args!("{}: {error}", path.display())))
 }
 
-/// Downloads a backup to the file at `path`.
-fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
+/// Downloads a backup to the file at `path`. If `allows_stale` is true, the member needs no quorum.
+fn save(context: &CommandContext, path: &Path, allows_stale: bool) -> Result<(), CommandFailure> {
     let failed =
         |error: &dyn std::fmt::Display| CommandFailure::plain(format_args!("{}: {error}", path.display()));
     if path == Path::new("-") {
@@ -108,9 +108,15 @@ fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
     })?;
 
     let request = Request::new("GET", "/spinney/v1/snapshot").without_header_timeout();
-    context.cluster()?.download(&request, file.as_file_mut()).map_err(|errors| match &errors[..] {
+    let (cluster, request) = if allows_stale {
+        // Members can differ now, so the backup must not come from one that the user has not named.
+        (context.cluster_as_given()?, request.query("stale=true".to_owned()))
+    } else {
+        (context.cluster()?, request)
+    };
+    cluster.download(&request, file.as_file_mut()).map_err(|errors| match &errors[..] {
         [.., (_, ClientError::FileWrite(error))] => failed(error),
-        errors => download_failure(errors),
+        errors => download_failure(errors, allows_stale),
     })?;
 
     let info = verify_and_persist(file, &target, directory).map_err(|error| failed(&error))?;
@@ -177,7 +183,7 @@ fn keep_unless_continued(target: &Path, new: &BackupInfo, lineage: &Lineage) -> 
 
 /// Builds the error message for a failed download from the error of each endpoint, and adds advice for the
 /// common causes.
-fn download_failure(errors: &[(String, ClientError)]) -> CommandFailure {
+fn download_failure(errors: &[(String, ClientError)], allows_stale: bool) -> CommandFailure {
     let mut text = "no server sent a complete backup".to_owned();
     for (endpoint, error) in errors {
         text += &format!("\n{endpoint}: {}", error.to_string().trim_end());
@@ -189,8 +195,9 @@ fn download_failure(errors: &[(String, ClientError)]) -> CommandFailure {
         Some((_, ClientError::UnexpectedStatus(404 | 405))) => {
             "\nThe server cannot send backups: it is etcd, or an older version of Spinney."
         }
+        _ if allows_stale => "\n`spinney backup` copies the directory of a stopped member.",
         _ if errors.iter().any(|(_, error)| error.code() == Some(300)) => {
-            "\nA cluster without a majority sends no backup. `spinney backup` copies the directory of a stopped member."
+            "\nIf the cluster has no majority, add --stale to save what this member has, which may lack acknowledged writes."
         }
         _ => "",
     };

@@ -5,6 +5,9 @@
 //! ```
 //! The channel gives backpressure: the thread waits for a slow client. The thread exits when the client
 //! disconnects or the server stops.
+//!
+//! `stale=true` skips the linearizable read, so that a member without a quorum sends what it has. As for any local read,
+//! the member's own users and roles then decide.
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -18,11 +21,13 @@ use http_body::{Body as HttpBody, Frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::compat::form::Parameters;
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
 use crate::http::transport::own_thread::SpawnError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::error::ApiError;
+use crate::http::v2::keys::ParameterReader;
 
 /// Maximum number of backup chunks that are queued for the client. Each chunk contains up to 256 KiB.
 const CHUNKS_MAX: usize = 4;
@@ -39,9 +44,17 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
 }
 
 async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
-    // Catch up with the leader first, so that the backup contains all acknowledged writes, and the permission
-    // check sees the current users.
-    let mut permissions = Requester::new(context, parts).latest_permissions().await?;
+    let query = parts.uri.query().unwrap_or_default().as_bytes();
+    let query = Parameters::parse(b"", query).map_err(|cause| ApiError::without_index(210, cause))?;
+
+    let requester = Requester::new(context, parts);
+    let mut permissions = if ParameterReader(&query).flag("stale")? {
+        requester.local_permissions().await
+    } else {
+        // Catch up with the leader first, so that the backup contains all acknowledged writes, and the permission
+        // check sees the current users.
+        requester.latest_permissions().await?
+    };
     permissions.check_root()?;
 
     let index = context.store().index();
@@ -64,8 +77,10 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     Ok(response)
 }
 
-/// Call this after a linearizable read. Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread
+/// Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread
 /// exits, and releases `permit`, when the backup is complete or the receiver is dropped.
+///
+/// The backup can be stale, unless a linearizable read precedes the call.
 pub(in crate::http) fn spawn_backup(
     context: &ApiContext,
     permit: OwnedSemaphorePermit,

@@ -77,3 +77,22 @@ fn the_directory_of_a_stopped_member_can_be_copied() {
         assert_eq!((code, out.as_str(), err.as_str()), (Some(0), "{\n  \"port\": \"8080\"\n}\n", ""));
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn a_member_without_a_quorum_sends_a_stale_backup_on_request() {
+    let mut cluster = Cluster::of_three(&[]);
+    assert!(cluster.set(0, "/app/port", "8080"));
+    cluster.kill(1);
+    cluster.kill(2);
+
+    let scratch = directory();
+    let file = scratch.path().join("a.snap");
+    let save = ["--endpoints", &url(cluster.members[0].clients), "snapshot", "save", file.to_str().unwrap()];
+    let (code, _, err) = outcome(spinney().args(["--timeout", "60s"]).args(save));
+    assert!(code == Some(4) && err.contains("add --stale") && !file.exists(), "{err}");
+
+    good(&[&save[..], &["--stale"]].concat());
+    let saved = spinney::Store::read_backup(fs::File::open(&file).unwrap()).unwrap();
+    assert_eq!(saved.get("/app/port").unwrap().text(), Some("8080"));
+}

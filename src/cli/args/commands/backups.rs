@@ -25,6 +25,9 @@ pub(crate) enum SnapshotCommand {
     Save {
         /// File for the backup, which only its owner may read
         file: PathBuf,
+        /// Save what the member in --endpoints has, even without a quorum; acknowledged writes may be missing
+        #[arg(long)]
+        stale: bool,
     },
     /// Verify a backup, and show its index, size and number of keys
     #[command(
