@@ -20,6 +20,7 @@ use crate::compat::strconv::parse_bool;
 pub(crate) enum ValueError {
     Syntax,
     Range,
+    Fraction,
 }
 
 impl fmt::Display for ValueError {
@@ -27,15 +28,33 @@ impl fmt::Display for ValueError {
         f.write_str(match self {
             Self::Syntax => "parse error",
             Self::Range => "value out of range",
+            Self::Fraction => "not a whole number of seconds",
         })
     }
 }
 
 impl std::error::Error for ValueError {}
 
-/// Parses a TTL in seconds. etcdctl takes a negative one for none, which would make a late key permanent.
+/// Parses the TTL of a key, such as `90` or `1m30s`, and returns its seconds. etcdctl takes a negative one for none,
+/// which would make a late key permanent.
 pub(crate) fn ttl(text: &str) -> Result<i64, ValueError> {
-    integer(text).and_then(|seconds| if seconds < 0 { Err(ValueError::Range) } else { Ok(seconds) })
+    let seconds = match integer(text) {
+        Err(ValueError::Syntax) => whole_seconds(text)?,
+        seconds => seconds?,
+    };
+    if seconds < 0 { Err(ValueError::Range) } else { Ok(seconds) }
+}
+
+/// Parses a duration for the v2 API, which takes no fractions of a second.
+fn whole_seconds(text: &str) -> Result<i64, ValueError> {
+    let duration = duration(text)?;
+    if text.starts_with('-') {
+        return Err(ValueError::Range);
+    }
+    if duration.subsec_nanos() > 0 {
+        return Err(ValueError::Fraction);
+    }
+    i64::try_from(duration.as_secs()).map_err(|_| ValueError::Range)
 }
 
 /// Parses an integer as Go does. It is decimal unless it starts with `0x`, `0o`, `0b` or `0` (octal), and may

@@ -184,3 +184,19 @@ fn the_status_of_the_command_is_passed_on_and_those_of_the_wrapper_differ() {
         assert_eq!(site.run(&format!("spinney {line}")).0, 125, "{line}");
     }
 }
+
+#[test]
+fn a_ttl_is_in_seconds_or_has_a_unit() {
+    let site = Site::new();
+    for ttl in ["600", "600s", "10m", "0.5h"] {
+        let (code, said) = site.run(&format!("spinney lock --ttl {ttl} /job -- spinney -o json ls /job"));
+        let listed: serde_json::Value = serde_json::from_str(&said).expect(&said);
+        let left = listed["node"]["nodes"][0]["ttl"].as_u64().unwrap();
+        let full = if ttl == "0.5h" { 1800 } else { 600 };
+        assert!(code == 0 && left > full / 2 && left <= full, "{ttl}: {said}");
+        assert_eq!(site.run(&format!("spinney register --ttl {ttl} /key 1 -- true")).0, 0, "{ttl}");
+    }
+    for ttl in ["soon", "-30s", "99999999999h", "1s"] {
+        assert_eq!(site.run(&format!("spinney lock --ttl={ttl} /job -- true")).0, 125, "{ttl}");
+    }
+}

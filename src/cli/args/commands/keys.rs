@@ -68,8 +68,8 @@ pub(crate) struct Set {
     pub(crate) key: Option<OsString>,
     /// Value; read from stdin if missing
     pub(crate) value: Option<OsString>,
-    /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
+    /// Time to live, in seconds or with a unit, such as 90 or 5m
+    #[arg(long, value_name = "TTL", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
     /// Compare-and-swap: set the key only if this is its value
     #[arg(long, value_name = "VALUE")]
@@ -95,8 +95,8 @@ pub(crate) struct Mk {
     /// Create the key in the directory KEY, with a name that sorts after all earlier ones
     #[arg(long)]
     pub(crate) in_order: bool,
-    /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
+    /// Time to live, in seconds or with a unit, such as 90 or 5m
+    #[arg(long, value_name = "TTL", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 
@@ -110,8 +110,8 @@ pub(crate) struct Update {
     pub(crate) key: Option<OsString>,
     /// Value; read from stdin if missing
     pub(crate) value: Option<OsString>,
-    /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
+    /// Time to live, in seconds or with a unit, such as 90 or 5m
+    #[arg(long, value_name = "TTL", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 
@@ -158,8 +158,8 @@ pub(crate) struct Rmdir {
 pub(crate) struct Directory {
     /// Path of the directory
     pub(crate) key: Option<OsString>,
-    /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
+    /// Time to live, in seconds or with a unit, such as 90 or 5m
+    #[arg(long, value_name = "TTL", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 

@@ -77,8 +77,8 @@ pub(crate) struct Lock {
     /// Allow this many holders; all must give the same number
     #[arg(long, value_name = "N", value_parser = number::<NonZeroU32>)]
     pub(crate) permits: Option<NonZeroU32>,
-    /// Seconds after which a holder that has crashed no longer blocks the others
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
+    /// Time after which a holder that has crashed no longer blocks the others, in seconds or with a unit
+    #[arg(long, value_name = "TTL", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
     /// Release the lock when the command exits, and let its daemons keep running [default: keep the lock until all
     /// processes that the command has started have exited]
@@ -97,8 +97,8 @@ pub(crate) struct Register {
     pub(crate) key: String,
     /// Value of the key, such as an address
     pub(crate) value: OsString,
-    /// Seconds after which the key expires if this process crashes
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
+    /// Time after which the key expires if this process crashes, in seconds or with a unit
+    #[arg(long, value_name = "TTL", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
     /// Shell command that must succeed within the TTL; while it fails, the key is deleted; may be repeated
     #[arg(long, value_name = "COMMAND")]
@@ -180,8 +180,14 @@ fn prefix(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Ok(String::new()) } else { env_prefix(text) }
 }
 
-fn seconds(text: &str) -> Result<Duration, &'static str> {
-    number::<u32>(text).map(|seconds| Duration::from_secs(seconds.into()))
+/// Parses a duration whose unit may be left out for seconds.
+fn ttl(text: &str) -> Result<Duration, &'static str> {
+    let ttl = duration(text).or_else(|_| text.parse().map(Duration::from_secs));
+    match ttl {
+        Ok(ttl) if ttl.as_secs() > u32::MAX.into() => Err("is too large"),
+        Ok(ttl) if !text.starts_with('-') => Ok(ttl),
+        _ => Err("should be a number of seconds, or a duration such as 30s or 5m"),
+    }
 }
 
 /// Returns the number of the signal with a name such as `HUP` or `sighup`.
