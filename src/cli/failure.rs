@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use super::client::ClientError;
+use super::client::{ClientError, ClusterClient};
 pub(crate) use crate::error::explain;
 use crate::error::{Error, ErrorKind::Unavailable};
 
@@ -32,6 +32,9 @@ pub(crate) mod exit {
     /// The program to run was not found.
     pub(crate) const NOT_FOUND: u8 = 127;
 }
+
+/// The advice of [`CommandFailure::with_outcome`] for a write of keys.
+pub(crate) const SEE_HISTORY: &str = "`spinney history` shows it";
 
 /// The error with which a command exits: a text for stderr, and an exit code.
 #[derive(Debug)]
@@ -86,10 +89,11 @@ impl CommandFailure {
         Self { text: format!("spinney: {}", self.text), code: exit::WRAPPER_FAILED }
     }
 
-    /// Adds that the change may have been made, if the `error` of a write leaves that open.
-    pub(crate) fn with_outcome(mut self, error: &ClientError) -> Self {
-        if error.is_unconfirmed() {
-            self.text += "The change may have been made; `spinney history` shows it.\n";
+    /// Adds that the change may have been made, if the failed write to `cluster` leaves that open. `advice` tells
+    /// the user how to find out.
+    pub(crate) fn with_outcome(mut self, cluster: &ClusterClient, advice: &str) -> Self {
+        if cluster.has_unconfirmed_write() {
+            self.text.extend(["The change may have been made; ", advice, ".\n"]);
         }
         self
     }

@@ -15,7 +15,7 @@
 //! `commands/mod.rs` lists the steps for adding a command, and `serve/mod.rs` those for a flag of the server.
 //!
 //! Commands that also exist in etcdctl match it byte for byte in their requests, stdout, stderr and exit
-//! codes. The others, such as `serve`, `tree` and `lock`, are Spinney's own.
+//! codes, except for the differences that `docs/reference/cli.md` lists. The others, such as `serve`, `tree` and `lock`, are Spinney's own.
 
 // On other platforms, this message appears before the errors about missing Unix APIs, because the compiler
 // expands macros before it resolves names.

@@ -12,10 +12,8 @@ use serde_json::json;
 
 use crate::own::{Outcome, good, on, run};
 use crate::servers::{LONG_TIMEOUTS, Server, servers, spinney};
-use crate::skipped;
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::wait_until;
-use crate::terminal::on_terminal;
 use spinney::testing::internals::Proxy;
 
 const LEFT_BEHIND: &str = "HTTP/1.1 503 X\r\nX-Spinney-Left-Behind: true\r\n\r\n\
@@ -172,14 +170,49 @@ fn a_mirror_sends_no_password_to_an_advertised_server_of_another_cluster() {
 }
 
 #[test]
-fn a_terminal_is_told_that_a_write_without_a_response_may_have_been_made() {
+fn a_script_is_told_that_a_write_without_a_response_may_have_been_made() {
     let member = mock_member("123", "", "");
-    for write in [&["set", "/a", "1"][..], &["mkdir", "/a"], &["rm", "/a"]] {
-        let words = [&LONG_TIMEOUTS[..], &["--endpoints", &member], write].concat();
-        assert!(!run(spinney(), &words, "").2.contains("may have been made"));
-        let Some((shown, code)) = on_terminal(&spinney(), &words, ("", "")) else { return skipped("script") };
-        assert!(code == Some(4) && shown.contains("may have been made"), "{shown}");
+    let is_told = |line: &str| {
+        let words =
+            [&LONG_TIMEOUTS[..], &["--endpoints", &member], &Vec::from_iter(line.split(' '))].concat();
+        let (code, _, err) = run(spinney(), &words, "");
+        assert_ne!(code, 0, "{line}");
+        err.contains("\nThe change may have been made; ")
+    };
+    for write in [
+        "set /a 1",
+        "mk /a 1",
+        "update /a 1",
+        "mkdir /a",
+        "rm /a",
+        "rmdir /a",
+        "undo 5",
+        "revert /a --to 5",
+        "user add amy:hunter2",
+        "user remove amy",
+        "role add web",
+        "role grant web --path /a --read",
+        "auth enable",
+        "member add n2 http://127.0.0.1:7",
+        "member update 12 http://127.0.0.1:7",
+        "move-leader",
+    ] {
+        assert!(is_told(write), "{write}");
     }
+    // `setdir` fails at the read before its write.
+    for line in ["get /a", "user list", "revert /a --to 5 --dry-run", "setdir /a"] {
+        assert!(!is_told(line), "{line}");
+    }
+}
+
+#[test]
+fn the_refusal_of_a_retry_does_not_hide_that_the_first_attempt_may_have_been_applied() {
+    let server = Server::spinney(&[]);
+    let (code, _, err) = run_at(&server.url, &server, "update /a 1");
+    assert!(code == 4 && !err.contains("may have been made"), "{err}");
+
+    let (code, _, err) = run_at(&mock_peer_of(&server, ""), &server, "update /a 1");
+    assert!(code == 4 && err.contains("Key not found") && err.contains("may have been made"), "{err}");
 }
 
 #[test]

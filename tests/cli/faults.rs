@@ -207,8 +207,14 @@ fn errors_are_reported_as_by_etcdctl() {
             ""
         };
         let expected = (Some(*code), health.to_owned(), said.clone());
+        let may_have_written =
+            *status != 418 && words.iter().any(|word| ["set", "rm", "mkdir"].contains(word));
         for client in clients() {
             let program = client.get_program().to_owned();
+            let mut expected = expected.clone();
+            if may_have_written && program == spinney().get_program() {
+                expected.2 += "The change may have been made; `spinney history` shows it.\n";
+            }
             assert_eq!(outcome(client, url, words), expected, "{program:?} {words:?}, status {status}");
         }
     }

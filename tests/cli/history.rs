@@ -7,7 +7,7 @@ use std::process::Stdio;
 use spinney::Store;
 use spinney::http::{Running, Server as HttpServer};
 
-use crate::own::{good, run};
+use crate::own::{good, on, run};
 use crate::servers::{Server, patient_client, spinney};
 use crate::support::addresses::{free_address, listener, unique_host};
 use crate::support::cluster::start_cluster;
@@ -277,4 +277,27 @@ fn a_deleted_directory_is_exported_as_it_was_at_an_index() {
     let data = server.data();
     let offline = [&export[..], &["--data-dir", data.to_str().unwrap()]].concat();
     assert_eq!(run(spinney(), &offline, "").1, then);
+}
+
+#[test]
+fn a_conflict_of_undo_names_the_key_and_the_way_out() {
+    let server = Server::spinney(&[]);
+    let [_, edit, later_edit] = ["1", "2", "3"].map(|value| {
+        let written = good(&server, &["-o", "json", "set", "/app/max conns", value]);
+        serde_json::from_str::<serde_json::Value>(&written).unwrap()["node"]["modifiedIndex"].to_string()
+    });
+
+    let (code, _, err) = on(&server, &["undo", &edit]);
+    assert!(
+        code == 4 && err.contains(&format!("\"/app/max conns\" is no longer as the edit {edit} left it")),
+        "{err}"
+    );
+    assert!(
+        err.contains(&format!("undo first: spinney --endpoints {} history '/app/max conns'\n", server.url)),
+        "{err}"
+    );
+
+    good(&server, &["undo", &later_edit]);
+    good(&server, &["undo", &edit]);
+    assert_eq!(good(&server, &["get", "/app/max conns"]), "1\n");
 }

@@ -335,3 +335,40 @@ fn a_repeated_flag_is_refused_if_a_part_of_the_work_would_be_dropped() {
     }
     assert_eq!(on(&server, &["lock", "--once=every 1h", "--once=every 1h", "/job", "true"]).0, 0);
 }
+
+#[test]
+fn a_command_for_directories_does_not_erase_the_value_of_a_file() {
+    let server = with_services();
+    good(&server, &["set", "/app/_token", "hunter2"]);
+    let read_all =
+        || good(&server, &["-o", "json", "get", "/app/port"]) + &good(&server, &["get", "/app/_token"]);
+    let before = read_all();
+    for command in ["updatedir", "setdir"] {
+        for key in ["/app/port", "app//port/", "/app/_token"] {
+            let (code, _, err) = on(&server, &[command, "--ttl", "600", key]);
+            assert!(code == 4 && err.contains("would lose its value") && !err.contains("hunter2"), "{err}");
+        }
+    }
+    assert_eq!(read_all(), before);
+
+    good(&server, &["set", "/app/flag", ""]);
+    for words in [["updatedir", "/app/db"], ["updatedir", "/app/flag"], ["setdir", "/app/new"]] {
+        good(&server, &[&words[..], &["--ttl", "600"]].concat());
+    }
+}
+
+#[test]
+fn the_ttl_of_a_key_may_have_a_unit() {
+    let server = Server::spinney(&[]);
+    for command in ["mk /a 1", "set /a 1", "update /a 2", "mkdir /b", "updatedir /b", "setdir /c"] {
+        let words = Vec::from_iter(command.split(' ').chain(["--debug", "--ttl", "1h30m"]));
+        let (code, _, err) = on(&server, &words);
+        assert!(code == 0 && err.contains("\"ttl=5400"), "{command}: {err}");
+    }
+
+    // Rounded down to 0, these would make the key permanent.
+    for (ttl, reason) in [("500ms", "not a whole number of seconds"), ("-5s", "out of range")] {
+        let (code, _, err) = on(&server, &["set", "/late", "1", "--ttl", ttl]);
+        assert!(code == 1 && err.contains(reason), "{ttl}: {err}");
+    }
+}

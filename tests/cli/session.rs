@@ -81,11 +81,13 @@ fn show(played: &mut String, marker: char, text: &str) {
 }
 
 /// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal. Also removes
-/// the advice for guests, which etcd lacks, and the request that asks whether a compared value is secret.
+/// what etcd and etcdctl lack: the advice for guests, the request that asks whether a compared value is secret, and the
+/// read before `setdir` and `updatedir`.
 fn comparable_errors(text: &str) -> String {
     let text = text.replace(": log in, or grant the key to the role guest", "");
     text.split_inclusive('\n')
         .filter(|line| !line.starts_with("stty:") && !line.ends_with("?outline=true\n"))
+        .filter(|line| !line.ends_with("/e?quorum=true&recursive=false&sorted=false\n"))
         .collect()
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct ClusterClient {
     /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses the
     /// summary to check whether applications have accepted their changed settings.
     writes: RefCell<WriteSummary>,
+    /// See [`ClusterClient::has_unconfirmed_write`].
+    has_unconfirmed_write: Cell<bool>,
 }
 
 impl ClusterClient {
@@ -45,6 +47,7 @@ impl ClusterClient {
             cluster_id: RefCell::default(),
             note,
             writes: RefCell::default(),
+            has_unconfirmed_write: Cell::new(false),
         }
     }
 
@@ -56,6 +59,12 @@ impl ClusterClient {
     /// Returns whether a write since the last [`ClusterClient::take_writes`] has changed an application's settings.
     pub(crate) fn has_changed_settings(&self) -> bool {
         self.writes.borrow().settings_changes.is_some()
+    }
+
+    /// Returns true if a server may have applied the latest write without confirming it. The write's error does not
+    /// always show that: the next endpoint may have refused the retry, because the first attempt had succeeded.
+    pub(crate) fn has_unconfirmed_write(&self) -> bool {
+        self.has_unconfirmed_write.get()
     }
 
     /// Returns the URLs of the endpoints, joined by `separator`.
@@ -107,6 +116,11 @@ impl ClusterClient {
             let _ = self.members(deadline);
         }
 
+        let is_write = request.method != "GET";
+        if is_write {
+            self.has_unconfirmed_write.set(false);
+        }
+
         let mut errors = Vec::new();
         let mut may_use_advertised = true;
         for position in self.failover_order() {
@@ -122,6 +136,11 @@ impl ClusterClient {
                 }
             }
 
+            // A write that was too late to be sent must not count as unconfirmed.
+            if deadline.remaining().is_some_and(|time| time.is_zero()) {
+                return Err(ClientError::Deadline);
+            }
+
             let endpoint = &endpoints[position];
             let error = match self.transport.send(endpoint, request, deadline) {
                 Ok(response) if response.status >= 500 => ClientError::server(endpoint, &response),
@@ -135,10 +154,12 @@ impl ClusterClient {
                     }
                     return Ok(response);
                 }
-                Err(ClientError::Deadline) => return Err(ClientError::Deadline),
                 Err(error) => error,
             };
-            if request.at_most_once && !error.is_unexecuted() {
+            if is_write && error.is_unconfirmed() {
+                self.has_unconfirmed_write.set(true);
+            }
+            if matches!(error, ClientError::Deadline) || request.at_most_once && !error.is_unexecuted() {
                 return Err(error);
             }
             // A read-only proxy refuses a write with this status, and the write must not bypass the proxy.

@@ -24,12 +24,12 @@ pub(crate) fn auth(context: &CommandContext, command: &AuthCommand) -> Result<()
         && cluster.role("guest", context.deadline()).is_err()
         && cluster.user("root", context.deadline()).is_ok()
     {
-        cluster.add_role("guest", context.deadline()).map_err(CommandFailure::plain)?;
+        cluster.add_role("guest", context.deadline()).map_err(write_failure(&cluster))?;
     }
 
     // Read the guest role first, because only root may read roles once authentication is enabled.
     let stays_open = enable && cluster.would_stay_open(context.deadline());
-    cluster.enable_auth(enable, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.enable_auth(enable, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Authentication {}", if enable { "Enabled" } else { "Disabled" })?;
     if stays_open {
         eprintln!("warning: {OPEN_TO_GUESTS}");
@@ -65,7 +65,7 @@ fn add_user(context: &CommandContext, argument: &str) -> Result<(), CommandFailu
             "User {user} already exists; to change the password, use `spinney user passwd`"
         )));
     }
-    cluster.add_user(&user, &password, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.add_user(&user, &password, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "User {user} created")?;
     Ok(())
 }
@@ -96,7 +96,7 @@ fn list(
 
 fn remove_user(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    cluster.remove_user(user, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.remove_user(user, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "User {user} removed")?;
     Ok(())
 }
@@ -121,7 +121,7 @@ fn change_roles(
             })?;
         }
     }
-    cluster.grant_user(user, roles, grant, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.grant_user(user, roles, grant, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "User {user} updated")?;
     Ok(())
 }
@@ -129,9 +129,14 @@ fn change_roles(
 fn change_password(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
     let password = context::prompt_password("New password: ").map_err(password_error)?;
-    cluster.change_password(user, &password, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.change_password(user, &password, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Password updated")?;
     Ok(())
+}
+
+/// Returns the function that converts the error of a write to `cluster`.
+fn write_failure(cluster: &ClusterClient) -> impl Fn(ClientError) -> CommandFailure {
+    |error| CommandFailure::plain(error).with_outcome(cluster, "it is safe to repeat the command")
 }
 
 fn password_error(error: io::Error) -> CommandFailure {
@@ -162,7 +167,7 @@ fn add_role(context: &CommandContext, role: &str) -> Result<(), CommandFailure> 
     if cluster.role(role, deadline).is_ok() {
         return Err(CommandFailure::plain(format_args!("Role {role} already exists")));
     }
-    cluster.add_role(role, deadline).map_err(CommandFailure::plain)?;
+    cluster.add_role(role, deadline).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Role {role} created")?;
     Ok(())
 }
@@ -183,7 +188,7 @@ fn get_role(context: &CommandContext, role: &str) -> Result<(), CommandFailure> 
 
 fn remove_role(context: &CommandContext, role: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    cluster.remove_role(role, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.remove_role(role, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Role {role} removed")?;
     Ok(())
 }
@@ -215,7 +220,7 @@ fn change_permissions(
     let role = role_name(&change.names)?;
 
     let cluster = context.cluster_for_auth()?;
-    cluster.grant_role(role, path, access, grant, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.grant_role(role, path, access, grant, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Role {role} updated")?;
     Ok(())
 }

@@ -12,10 +12,11 @@ use super::diff::{has_lines, show_lines};
 use super::export::reject_empty_key;
 use crate::cli::args::{self, History, Revert};
 use crate::cli::client::{
-    ClientError, ClusterClient, GetRequest, HistoryResponse, RecordedChange, ResponseNode, RevertResponse,
+    ClientError, ClusterClient, ErrorBody, GetRequest, HistoryResponse, RecordedChange, ResponseNode,
+    RevertResponse,
 };
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{CommandFailure, exit};
+use crate::cli::failure::{CommandFailure, SEE_HISTORY, exit};
 use crate::cli::output::{self, Format, after_change, before_change, count};
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
@@ -86,7 +87,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
     let reverted = cluster.revert(key, revert.to, revert.dry_run, context.import_deadline());
     let mut reverted = reverted.map_err(|error| {
         let failure = at_index_failure(&error, &revert.key);
-        if revert.dry_run { failure } else { failure.with_outcome(&error) }
+        if revert.dry_run { failure } else { failure.with_outcome(&cluster, SEE_HISTORY) }
     })?;
     redact_secrets(&mask, reverted.changes.iter_mut());
 
@@ -114,7 +115,8 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
 pub(crate) fn undo(context: &CommandContext, undo: &args::Undo) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let undone = cluster.undo(undo.index, context.import_deadline());
-    let mut undone = undone.map_err(|error| CommandFailure::server(&error).with_outcome(&error))?;
+    let mut undone = undone
+        .map_err(|error| undo_failure(context, undo.index, &error).with_outcome(&cluster, SEE_HISTORY))?;
 
     // Ask about the closest key that covers the changes, because the user may not be allowed to read more.
     let key = common_key(&undone.changes);
@@ -123,6 +125,26 @@ pub(crate) fn undo(context: &CommandContext, undo: &args::Undo) -> Result<(), Co
     let unchanged = || format!("the edit {} has left nothing to undo", undo.index);
     let print = || after_change(show_reverted(context, &cluster, &undone, Changes::Made, unchanged));
     Ok(verdict::finish(context, &cluster, key.as_bytes(), Undo::Automatic, print)?)
+}
+
+/// Converts the error of an undo of the edit `index`. For a conflict, it adds how to proceed.
+fn undo_failure(context: &CommandContext, index: u64, error: &ClientError) -> CommandFailure {
+    let failure = CommandFailure::server(error);
+
+    // Code 101 is etcd's "Compare failed". For an undo, its cause is the key.
+    let ClientError::Refused(ErrorBody { code: 101, cause: key, .. }) = error else { return failure };
+    let flags: String = context.connection_flags().iter().map(|flag| format!(" {flag}")).collect();
+    let word = terminal::shell_word(key.as_bytes());
+    CommandFailure::with_code(
+        format_args!(
+            "{}nothing was undone, because {} is no longer as the edit {index} left it\n\
+             to see its later edits, which you can undo first: spinney{flags} history {word}\n\
+             to discard them, and restore an earlier state: spinney{flags} revert {word} --to INDEX",
+            failure.text(),
+            terminal::name(key)
+        ),
+        failure.code(),
+    )
 }
 
 /// Returns the key of the only change, or else the closest directory above all `changes`, with a final slash.

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use serde::Deserialize;
 
 use crate::cli::args::MemberCommand;
-use crate::cli::client::{Endpoint, Member, Request};
+use crate::cli::client::{ClientError, ClusterClient, Endpoint, Member, Request};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::terminal;
@@ -110,7 +110,7 @@ fn add(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure>
 
     let cluster = context.cluster()?;
     let deadline = context.deadline();
-    let added = cluster.add_member(url, deadline).map_err(CommandFailure::plain)?;
+    let added = cluster.add_member(url, deadline).map_err(write_failure(&cluster))?;
     let mut out = io::stdout().lock();
     writeln!(out, "Added member named {name} with ID {} to cluster", added.id)?;
 
@@ -156,8 +156,12 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), CommandFailu
     };
 
     if let Err(error) = cluster.remove_member(id, deadline) {
+        eprint!("Received an error trying to remove member {id}: ");
+        if cluster.has_unconfirmed_write() {
+            return Err(write_failure(&cluster)(error));
+        }
         // etcdctl prints no line break here.
-        eprint!("Received an error trying to remove member {id}: {error}");
+        eprint!("{error}");
         return Err(CommandFailure::silent(1));
     }
     writeln!(io::stdout(), "Removed member {id} from cluster")?;
@@ -172,9 +176,14 @@ fn update(context: &CommandContext, names: &[String]) -> Result<(), CommandFailu
     };
     let cluster = context.cluster()?;
     let urls: Vec<_> = urls.split(',').collect();
-    cluster.update_member(id, &urls, context.deadline()).map_err(CommandFailure::plain)?;
+    cluster.update_member(id, &urls, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Updated member with ID {id} in cluster")?;
     Ok(())
+}
+
+/// Returns the function that converts the error of a write to `cluster`.
+fn write_failure(cluster: &ClusterClient) -> impl Fn(ClientError) -> CommandFailure {
+    |error| CommandFailure::plain(error).with_outcome(cluster, "`spinney member list` shows it")
 }
 
 /// Looks up a member by ID or, failing that, by name, and returns its ID. Returns `None` if no member
@@ -197,7 +206,8 @@ pub(crate) fn transfer(context: &CommandContext, names: &[String]) -> Result<(),
         [member] => Some(member.as_str()),
         _ => return Err(CommandFailure::plain("Provide at most one member, by its ID or name")),
     };
-    let leader = context.cluster()?.transfer(successor, context.deadline()).map_err(CommandFailure::plain)?;
+    let cluster = context.cluster()?;
+    let leader = cluster.transfer(successor, context.deadline()).map_err(write_failure(&cluster))?;
     writeln!(io::stdout(), "Member {} ({}) leads the cluster", leader.id, leader.name)?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! directory.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io;
 
 use super::data_dir;
 use crate::base::model::key::Key;
@@ -12,10 +12,10 @@ use crate::cli::client::{
     whole_directory,
 };
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::CommandFailure;
+use crate::cli::failure::{CommandFailure, SEE_HISTORY, exit};
 use crate::cli::output::{self, Format};
 use crate::cli::secrets::SecretMask;
-use crate::cli::terminal::shell_word;
+use crate::cli::terminal::{self, shell_word};
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 use crate::settings::Outline;
@@ -69,8 +69,8 @@ fn put_value(
     redact_secrets(context, &cluster, key, put.prev_value, &mut response);
     let response = response.map_err(|error| match error.code() {
         // These codes are etcd's "Not a file" and "Not a directory", and the refusal of a guard.
-        Some(102 | 104 | 209) if put.ttl == 0 => with_hint(CommandFailure::server(&error)),
-        _ => write_failure(&error),
+        Some(102 | 104 | 209) if put.ttl == 0 => with_hint(write_failure(&cluster, &error)),
+        _ => write_failure(&cluster, &error),
     })?;
     let print = || Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?);
     verdict::finish(context, &cluster, key, Undo::Automatic, print).map_err(|failure| match failure {
@@ -79,11 +79,8 @@ fn put_value(
     })
 }
 
-/// Converts the error of a write. Only a terminal is told that its outcome is unknown, because scripts expect exactly
-/// the output of etcdctl.
-fn write_failure(error: &ClientError) -> CommandFailure {
-    let failure = CommandFailure::server(error);
-    if io::stderr().is_terminal() { failure.with_outcome(error) } else { failure }
+fn write_failure(cluster: &ClusterClient, error: &ClientError) -> CommandFailure {
+    CommandFailure::server(error).with_outcome(cluster, SEE_HISTORY)
 }
 
 /// Redacts the result of a write to `key` if that key is secret. Most writes need no further request for this,
@@ -147,10 +144,14 @@ fn put_directory(
 ) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(directory.key.as_ref())?;
+    if exist != PrevExist::No {
+        refuse_file_with_value(context, &cluster, key)?;
+    }
+
     let put = PutRequest { key, ttl: directory.ttl, exist, ..PutRequest::default() };
     let mut response = cluster.put(&put, context.deadline());
     redact_secrets(context, &cluster, key, b"", &mut response);
-    let response = response.map_err(|error| write_failure(&error))?;
+    let response = response.map_err(|error| write_failure(&cluster, &error))?;
     let print = || {
         // A directory has no value to print.
         if context.format == Format::Simple {
@@ -159,6 +160,33 @@ fn put_directory(
         Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?)
     };
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
+}
+
+/// Fails if `key` is a file with a value, which the v2 API erases when it is asked to write a directory there. That API
+/// has no condition for "is no file", so this takes a read before the write.
+fn refuse_file_with_value(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    key: &[u8],
+) -> Result<(), CommandFailure> {
+    let node =
+        match cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline()) {
+            Ok(response) => response.node,
+            // These codes are etcd's "Key not found" and "Not a directory".
+            Err(error) if matches!(error.code(), Some(100 | 104)) => return Ok(()),
+            Err(error) => return Err(CommandFailure::server(&error)),
+        };
+    if node.value.is_empty() {
+        return Ok(());
+    }
+    Err(CommandFailure::with_code(
+        format_args!(
+            "Error:  {} is a file, and would lose its value; to change its TTL, use `spinney update --ttl` with the \
+             value, and to replace it with a directory, remove it first",
+            terminal::name(&node.key)
+        ),
+        exit::SERVER_ERROR,
+    ))
 }
 
 /// Converts an index given on the command line to `u64`. As in etcdctl, a negative number wraps around to a
@@ -199,7 +227,7 @@ fn remove_node(
 ) -> Result<(), CommandFailure> {
     let mut response = cluster.remove(remove, context.deadline());
     redact_secrets(context, cluster, remove.key, remove.prev_value, &mut response);
-    let response = response.map_err(|error| write_failure(&error))?;
+    let response = response.map_err(|error| write_failure(cluster, &error))?;
     Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &response))?)
 }
 

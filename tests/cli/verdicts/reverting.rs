@@ -27,7 +27,7 @@ fn each_command_takes_its_refused_edit_back() {
         &["mk", "--in-order", "/app/workers", "1"],
         &["rm", "/app/pool"],
         &["rmdir", "/app/pool"],
-        &["setdir", "/app/pool"],
+        &["setdir", "/app/workers"],
         &["mkdir", "/app/workers/below"],
         &["revert", "/app", "--to", &bad],
         &["rm", "--recursive", "/app"],
