@@ -372,3 +372,20 @@ fn the_ttl_of_a_key_may_have_a_unit() {
         assert!(code == 1 && err.contains(reason), "{ttl}: {err}");
     }
 }
+
+#[test]
+fn a_write_that_a_full_store_refuses_has_a_known_outcome() {
+    let server = Server::spinney(&["--tree-bytes", "1M"]);
+    let value = "x".repeat(200 << 10);
+    for command in ["set", "mk"] {
+        let write = |number| {
+            run(
+                patient_client(),
+                &["--endpoints", &server.url, command, &format!("/{command}{number}")],
+                &value,
+            )
+        };
+        let (_, _, err) = (0..9).map(write).find(|(code, ..)| *code != 0).unwrap();
+        assert!(err.contains("no space: ") && !err.contains("may have been made"), "{err}");
+    }
+}

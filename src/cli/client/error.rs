@@ -154,6 +154,8 @@ impl ClientError {
             }
             Self::Refused(refusal) => refusal.code == 300,
             Self::Deadline | Self::HeaderTimeout { .. } => true,
+            // A full store refuses a write with the same status and code as a timeout, so only its reason differs.
+            Self::Server { why: Some(why), .. } if why.starts_with("no space: ") => false,
             Self::Server { .. } => !self.is_unexecuted(),
             _ => false,
         }
