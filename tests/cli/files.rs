@@ -142,6 +142,48 @@ fn an_import_is_one_transaction() {
 }
 
 #[test]
+fn the_status_of_a_dry_run_tells_a_difference_from_a_failure() {
+    let server = with_services();
+    for (file, status) in
+        [(r#"{"port": 8080}"#, 0), (r#"{"port": 1}"#, 1), ("{", 2), ("", 2), (r#"{"db": 1}"#, 2)]
+    {
+        let words = ["--endpoints", &server.url, "import", "--dry-run", "/app", "-"];
+        let (code, _, err) = run(patient_client(), &words, file);
+        assert_eq!((code, err.is_empty()), (status, status < 2), "{file}: {err}");
+    }
+    assert_eq!(on(&server, &["import", "--dry-run", "/app", "missing.json"]).0, 2);
+}
+
+#[test]
+fn an_import_into_a_full_store_gives_the_reason() {
+    let server = Server::spinney(&["--tree-bytes", "1M"]);
+    let value = "x".repeat(200 << 10);
+    let file = String::from_iter((0..9).map(|number| format!("k{number}: {value}\n")));
+    let import = |key: &str, flags: &[&str]| {
+        let (code, _, err) = run(
+            patient_client(),
+            &[&["--endpoints", &server.url, "import", "--yes", "--format", "yaml", key, "-"], flags].concat(),
+            &file,
+        );
+        assert!(code == 4 && err.contains("no space: ") && !err.contains("may have been made"), "{err}");
+        err
+    };
+    let err = import("/first", &["--one-by-one"]);
+    assert!(err.contains(" of 9 changes were made before") && err.contains("Once there is space"), "{err}");
+    let err = import("/second", &[]);
+    assert!(err.starts_with("nothing was changed: no space: ") && !err.contains("again"), "{err}");
+}
+
+#[test]
+fn an_import_says_if_the_ttl_of_a_directory_splits_it() {
+    let server = with_services();
+    let file = r#"{"//": {"index": 1, "ttl": {"db": 1000}}, "db": {"host": "b"}}"#;
+    let (code, out, err) =
+        run(patient_client(), &["--endpoints", &server.url, "import", "--yes", "/app", "-"], file);
+    assert!(code == 0 && out.contains("the TTL of a directory") && !out.contains("too large"), "{out}{err}");
+}
+
+#[test]
 fn a_dry_run_of_an_import_needs_only_the_permission_to_read() {
     let server = with_services();
     let dry_run = |url: &str, flags: &[&str]| {
@@ -220,7 +262,7 @@ fn an_import_names_the_keys_that_it_keeps_or_hides() {
     good(&server, &["set", "--ttl", "1000", "/app/lease", "me"]);
     let done = import(r#"{"lease": "me"}"#);
     assert!(done.contains("\nkept the TTL of 1 key (/app/lease): use `spinney set`"), "{done}");
-    let done = import(r#"{"_JAVA_OPTIONS": "-Xmx1g"}"#);
+    let done = import(r#"{"/_JAVA_OPTIONS": "-Xmx1g"}"#);
     assert!(
         done.contains("\n1 new key is hidden (/app/_JAVA_OPTIONS): `ls` and `tree` omit names"),
         "{done}"
@@ -544,16 +586,13 @@ fn a_file_that_may_be_truncated_removes_nothing() {
         ("a.json", "{\"port\": \"80", "cut off"),
         ("a.toml", "", "is empty"),
         ("a.toml", "# app\n", "is empty"),
-        ("a.toml", "port = 80", "its last line has no line break"),
         ("a.yaml", " \n", "is empty"),
-        ("a.yaml", "port: 80", "its last line has no line break"),
-        ("a.env", "port=80", "its last line has no line break"),
     ] {
         let (code, _, err) = import(name, text, &[]);
         assert!(code == 1 && err.contains(why), "{name} {text:?}: {err}");
         assert_eq!(good(&server, &["export", "/app"]), before, "{name} {text:?}");
     }
-    assert_eq!(import("a.toml", "port = 80", &["--complete"]).0, 0);
+    assert_eq!(import("a.toml", "port = 80", &[]).0, 0);
     assert_eq!(good(&server, &["export", "/app"]), "{\n  \"port\": \"80\"\n}\n");
     assert_eq!(import("a.toml", "", &["--complete"]).0, 0);
     assert_eq!(good(&server, &["export", "/app"]), "{}\n");
@@ -586,7 +625,7 @@ fn hidden_keys_are_imported_and_need_a_flag_to_be_removed() {
     good(&server, &["set", "/app/old/_secret", "1"]);
     good(&server, &["set", "/app/_note", "1"]);
     let words = ["--endpoints", &server.url, "import", "--yes", "--prune", "/app", "-"];
-    let text = r#"{"_note": "2", "_new": {"a": "3"}, "b": "4"}"#;
+    let text = r#"{"/_note": "2", "/_new": {"a": "3"}, "b": "4"}"#;
     let (code, _, err) = run(patient_client(), &words, text);
     assert!(code == 1 && err.contains("(/app/old/_secret), which needs --hidden"), "{err}");
     let (code, out, err) = run(patient_client(), &[&words[..], &["--hidden"]].concat(), text);
@@ -596,7 +635,7 @@ fn hidden_keys_are_imported_and_need_a_flag_to_be_removed() {
     let (_, out, _) = run(patient_client(), &words, text);
     assert_eq!(out, "/app already matches the file\n");
 
-    let without_note = good(&server, &["export", "/app"]).replace("  \"_note\": \"2\",\n", "");
+    let without_note = good(&server, &["export", "/app"]).replace("  \"/_note\": \"2\",\n", "");
     for (flag, expected, is_kept) in [("--yes", 1, true), ("--partial", 0, true), ("--hidden", 0, false)] {
         let (code, _, err) = run(patient_client(), &[&words[..], &[flag]].concat(), &without_note);
         assert_eq!((code, on(&server, &["get", "/app/_note"]).0 == 0), (expected, is_kept), "{flag}: {err}");

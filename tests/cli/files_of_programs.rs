@@ -62,7 +62,7 @@ fn yaml_is_read_as_by_compose_and_kubernetes() {
         ),
         (
             "a: &a\n  x.io/scrape: on\n  x.io/port: 80\nb:\n  <<: *a\n  x.io/port: 90\n",
-            json!({"a": {"x.io": {"scrape": "on", "port": "80"}}, "b": {"x.io": {"scrape": "on", "port": "90"}}}),
+            json!({"a": {"x.io/scrape": "on", "x.io/port": "80"}, "b": {"x.io/scrape": "on", "x.io/port": "90"}}),
         ),
     ] {
         assert_eq!(imported("app.yaml", text, &[]).0, expected);
@@ -114,6 +114,39 @@ fn values_of_a_env_file_keep_their_meaning_or_are_refused() {
 }
 
 #[test]
+fn a_value_in_a_env_file_may_refer_to_an_earlier_line() {
+    for (typed, value) in [
+        ("${A}", "ä $B"),
+        ("\"<${A}$A>\" # $C", "<ä $Bä $B>"),
+        ("$A-${EMPTY}$", "ä $B-$"),
+        ("'${A}'", "${A}"),
+        (r#""\${A}""#, "${A}"),
+        ("$2y$10$N9qo8uLO/ickgx2ZMRZ.oMye", "$2y$10$N9qo8uLO/ickgx2ZMRZ.oMye"),
+        ("\"admin:$6$rounds=5000$salt$hash\"", "admin:$6$rounds=5000$salt$hash"),
+        ("$5 for ${A}", "$5 for ä $B"),
+    ] {
+        let (keys, _) = imported(".env", &format!("A='ä $B'\nEMPTY=\nB={typed}"), &[]);
+        assert_eq!(keys["B"], value, "{typed}");
+    }
+    for typed in ["${LATER}", "$PATH", "${A:-x}", "${A", r"\$A", "$5 for $PATH", "$2y${PATH}", "$$2y$$10"] {
+        let (code, _, err) = App(directory()).import(".env", &format!("A=1\nB={typed}\nLATER=2\n"), &[]);
+        assert!(code == 1 && err.contains("line 2: the value has a reference"), "{typed}: {err}");
+    }
+}
+
+#[test]
+fn capitals_and_punctuation_survive_a_round_trip_as_variables() {
+    let keys =
+        json!({"Db": {"maxConns": "5", "read-only": "no"}, "pod": {"prometheus.io/port": "80", "_x": "1"}});
+    let (code, text, err) = App::with(&keys).run("export", &["--format", "env"]);
+    let variables =
+        "APP__DB__MAXCONNS=5\nAPP__DB__READ_ONLY=no\nAPP__POD__PROMETHEUS_IO_PORT=80\nAPP__POD___X=1\n";
+    assert!(code == 0 && text.ends_with(variables), "{text}{err}");
+    assert_eq!(imported(".env", &text, &[]).0, keys);
+    assert_eq!(imported(".env", &(text + "APP__DB__NEW=2\n"), &[]).0["Db"]["new"], "2");
+}
+
+#[test]
 fn the_transcript_of_variables_is_correct() {
     let server = Server::spinney(&[]);
     for (command, printed) in transcript("tests/cli/transcripts.md", "Directories as variables") {
@@ -155,7 +188,8 @@ fn variables_change_the_keys_that_they_stand_for() {
     assert_eq!(app.run("export", &["--format", "env"]).0, 1);
     let (_, text, err) = app.run("export", &["--format", "env", "--partial"]);
     assert!(err.contains("omitted 2 empty keys (/app/Db/note, /app/none)"), "{err}");
-    assert!(err.contains("the capitals or - of 2 keys (/app/Db/maxConns, /app/log-level)"), "{err}");
+    // The stored keys supply the spelling if the comments are gone.
+    let text: String = text.split_inclusive('\n').filter(|line| !line.starts_with("# spinney key")).collect();
     let edited = text.replace("MAXCONNS=5", "MAXCONNS=6").replace("APP__OLD=1", "APP__DB__NEW=2");
     assert_eq!(app.import(".env", &edited, &["--prune"]).0, 0);
     assert_eq!(
@@ -183,7 +217,7 @@ fn the_library_reads_exported_variables() {
         return assert_eq!(*live.load(), Settings { max_conns: 5, hosts: vec!["it's".into(), "$b".into()] });
     }
     let app = App::with(&json!({"maxConns": "5", "db-hosts": ["it's", "$b"]}));
-    let (_, text, _) = app.run("export", &["--format", "env", "--env-prefix", "EXPORTED", "--partial"]);
+    let (_, text, _) = app.run("export", &["--format", "env", "--env-prefix", "EXPORTED"]);
     assert!(text.contains("\nEXPORTED__MAXCONNS="), "{text}");
     let script = format!("set -a\n{text}exec \"$0\" --exact {NAME}");
     let output =
@@ -272,7 +306,7 @@ fn an_export_that_is_truncated_after_a_line_removes_nothing() {
 fn a_dry_run_says_that_the_file_may_be_incomplete() {
     let app = App::with(&json!({"a": "1", "b": "2"}));
     let file = app.0.path().join("cut.yaml");
-    fs::write(&file, "a: 1").unwrap();
+    fs::write(&file, "# The export ends with \"# end\".\na: 1\n").unwrap();
     let (code, out, err) = app.run("import", &[file.to_str().unwrap(), "--dry-run", "--prune"]);
-    assert!(code == 1 && out.contains("- /app/b") && err.contains("has no line break"), "{out}{err}");
+    assert!(code == 2 && out.contains("- /app/b") && err.contains("lacks the last line"), "{out}{err}");
 }

@@ -41,9 +41,9 @@ fn an_item_inherits_nothing_from_the_stored_item_at_its_position() {
 fn only_a_list_replaces_and_only_items_are_replaced() {
     let server = Server::spinney(&[]);
     for (key, old, new, expected) in [
-        ("/empty", "l: [a]\n", "l: []\n", json!({"l": {}})),
+        ("/empty", "l: [a]\n", "l: []\n", json!({"l": []})),
         ("/types", "l: [a, [b]]\n", "l: [[c], d]\n", json!({"l": [["c"], "d"]})),
-        ("/path", "m: {/l: [a, b]}\n", "m/%2Fl: [c]\n", json!({"m": {"%2Fl": ["c"]}})),
+        ("/path", "m: {/l: [a, b]}\n", "m/%2Fl: [c]\n", json!({"m": {"/l": ["c"]}})),
         ("/top", "[a, b]\n", "[c]\n", json!(["c"])),
         ("/patch", "l: [a, b]\n", "l: {0: c}\n", json!({"l": ["c", "b"]})),
         ("/map", "l: {name: a}\n", "l: []\n", json!({"l": {"name": "a"}})),
@@ -57,11 +57,11 @@ fn only_a_list_replaces_and_only_items_are_replaced() {
 }
 
 #[test]
-fn a_file_that_looks_truncated_shortens_no_list() {
+fn a_file_without_a_last_line_break_shortens_a_list() {
     let server = Server::spinney(&[]);
     import(&server, "/site", "yaml", "l:\n- a\n- b\n");
     let (code, _, err) = import(&server, "/site", "yaml", "l:\n- a");
-    assert!(code == 1 && err.contains("replacing the lists would remove 1 key"), "{err}");
+    assert_eq!((code, stored(&server, "/site")), (0, json!({"l": ["a"]})), "{err}");
 }
 
 #[test]

@@ -24,6 +24,7 @@ mod manual;
 mod manual_clusters;
 mod meaning;
 mod migration;
+mod names_and_nulls;
 mod operating;
 mod outgoing;
 mod own;

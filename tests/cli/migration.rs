@@ -172,7 +172,7 @@ fn omitted_users_and_roles_are_reported() {
                   them elsewhere\n";
     let (_, plain, err) = on(&server, &["export", "/"]);
     assert_eq!(err, access);
-    assert!(plain.contains("\"_note\": \"2\"") && !plain.contains("_spinney"), "{plain}");
+    assert!(plain.contains("\"app/_note\": \"2\"") && !plain.contains("_spinney"), "{plain}");
     let (_, all, err) = on(&server, &["export", "--all", "/"]);
     assert_eq!(err, access);
     assert!(all.contains("\"_note\": \"2\"") && all.contains("\"_top\": {"), "{all}");

@@ -1,9 +1,9 @@
 //! The CLI and the file layer of settings.
 //!
-//! The invariant of imports: a file means the same after an import as it does as the file layer, or else the import
-//! names the key that differs.
+//! The invariant of imports: a file means the same after an import as it does as the file layer, and so does its
+//! export. The import names each value whose spelling it keeps, such as `1.10`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use serde_json::{Value, json};
@@ -30,10 +30,17 @@ const NAMES: &[&str] = &[
     "a/",
     "",
     "..",
+    "text/html",
+    "prometheus.io/port",
+    "10.0.0.0/8",
+    "_default",
+    "_binding",
+    "_",
+    "a%20b",
+    "%2F",
+    "%5Fx",
+    "%",
 ];
-
-/// Names that have a meaning of their own in an import.
-const AMBIGUOUS_NAMES: &[&str] = &["text/html", "_x", "a%20b", "%"];
 
 /// Values that are valid in all formats, and must mean the same in both ways.
 const VALUES: &[&str] = &["1", "-7", "0.5", "true", "\"\"", "\"null\"", "\"~\"", "\"1.10\"", "[]", "{}"];
@@ -42,11 +49,11 @@ const VALUES: &[&str] = &["1", "-7", "0.5", "true", "\"\"", "\"null\"", "\"~\"",
 const AMBIGUOUS_VALUES: &[&str] = &["1.10", "2.0", "1e3"];
 const AMBIGUOUS_TOML: &[&str] = &["1_000", "0xFF", "0o755", "0b11", "+1", "-0", "+inf", "nan", "1979-05-27"];
 
-/// Writes random values. YAML is written in its subset JSON, so that `serde_json` can parse it for the file layer.
+/// Writes random values. YAML is written in its subset JSON.
 struct Generator {
     random: Random,
     is_toml: bool,
-    /// Whether the next name or value may be ambiguous. A file gets at most one, so that no note covers for another.
+    /// Whether the next value may be ambiguous. A file gets at most one, so that no note covers for another.
     may_be_ambiguous: bool,
 }
 
@@ -73,12 +80,15 @@ impl Generator {
         let separator = if self.is_toml { " =" } else { ":" };
         let mut fields = BTreeMap::new();
         for _ in 0..3 {
-            let name = self.pick(NAMES, AMBIGUOUS_NAMES);
+            // At the top level, a name with a slash is a path.
+            let names = Vec::from_iter(NAMES.iter().filter(|name| depth > 0 || !name.contains('/')));
+            let name = names[self.random.below(names.len() as u64) as usize];
             let is_null = !self.is_toml && self.random.one_in(5);
             let value = if is_null { "null".to_owned() } else { self.value(depth) };
             fields.insert(name, format!("\"{name}\"{separator} {value}"));
         }
-        format!("{{{}}}", Vec::from_iter(fields.into_values()).join(", "))
+        let fields = Vec::from_iter(fields.into_values());
+        if self.is_toml && depth == 0 { fields.join("\n") } else { format!("{{{}}}", fields.join(", ")) }
     }
 }
 
@@ -104,6 +114,7 @@ fn read_as_layer(format: &str, text: &str) -> Value {
     let settings = store.settings::<Value>("/app");
     let settings = match format {
         "toml" => settings.file(path, |text| toml::from_str::<toml::Value>(text)),
+        "yaml" => settings.file(path, |text| serde_norway::from_str::<serde_norway::Value>(text)),
         _ => settings.file(path, |text| serde_json::from_str::<Value>(text)),
     };
     without_types(settings.start().wait().unwrap().load().clone())
@@ -123,39 +134,61 @@ fn without_types(value: Value) -> Value {
     }
 }
 
+/// Returns the paths of the empty lists in a file, which settings of the type `Value` cannot show.
+fn empty_lists(format: &str, text: &str) -> BTreeSet<Vec<String>> {
+    let file: Value = match format {
+        "toml" => toml::from_str(text).unwrap(),
+        _ => serde_norway::from_str(text).unwrap(),
+    };
+    let mut found = BTreeSet::new();
+    let mut open = vec![(Vec::new(), file)];
+    while let Some((path, value)) = open.pop() {
+        let below = |(name, child): (String, Value)| ([&path[..], &[name]].concat(), child);
+        match value {
+            Value::Array(items) if items.is_empty() => _ = found.insert(path),
+            Value::Array(items) => open.extend((0..).map(|number| format!("{number}")).zip(items).map(below)),
+            Value::Object(fields) => open.extend(fields.into_iter().map(below)),
+            _ => {}
+        }
+    }
+    found
+}
+
 fn read_stored(store: &Store) -> Value {
     store.get("/app").unwrap().deserialize().unwrap()
 }
 
-quick_and_long!(an_import_means_the_same_as_the_file_layer_or_says_why_not, 6, 300);
+quick_and_long!(an_import_means_the_same_as_the_file_layer_or_says_why_not, 12, 300);
 
 fn an_import_means_the_same_as_the_file_layer_or_says_why_not(count: u64) {
     for seed in seeds(0..count) {
         let format = ["json", "yaml", "toml"][seed as usize % 3];
         let is_toml = format == "toml";
         let may_be_ambiguous = seed % 2 == 1;
-        let map = Generator { random: Random::new(seed), is_toml, may_be_ambiguous }.map(0);
-        let text = if is_toml { format!("top = {map}\n") } else { format!("{{\"top\": {map}}}\n") };
+        let mut generator = Generator { random: Random::new(seed), is_toml, may_be_ambiguous };
+        let text = generator.map(0);
 
+        // The import has to replace the keys of an earlier file.
+        generator.may_be_ambiguous = false;
         let store = Store::in_memory();
         let (_server, url) = serve(&store);
+        assert_eq!(import(&url, format, &generator.map(0)).0, 0, "seed {seed}");
         let (code, out, err) = import(&url, format, &text);
-        // The empty name is encoded as `%`, so one map cannot contain both.
-        if may_be_ambiguous && err.contains("occurs twice") {
-            continue;
-        }
         assert_eq!(code, 0, "seed {seed}: {text}{err}");
 
         // The note about null explains no difference, because null must mean the same.
         let unquoted = out.replace('"', "");
-        let says_why =
-            unquoted.lines().any(|line| line.contains("(/app/top") && !line.starts_with("omitted"));
+        let says_why = unquoted.lines().any(|line| line.contains("(/app/") && !line.starts_with("omitted"));
         assert!(may_be_ambiguous || !says_why, "seed {seed} has a needless note: {text}{out}");
+        let (code, exported, err) = call(&url, &["export", "--format", format, "/app"], "");
+        assert_eq!(code, 0, "seed {seed}: {text}{err}");
         if !says_why {
-            assert_eq!(read_stored(&store), read_as_layer(format, &text), "seed {seed}: {text}{out}");
+            let meaning = read_as_layer(format, &text);
+            assert_eq!(read_stored(&store), meaning, "seed {seed}: {text}{out}");
+            assert_eq!(read_as_layer(format, &exported), meaning, "seed {seed}: {text}{exported}");
+            assert_eq!(empty_lists(format, &exported), empty_lists(format, &text), "seed {seed}: {exported}");
         }
 
-        let (_, exported, _) = call(&url, &["export", "--format", format, "/app"], "");
         let (_, out, err) = import(&url, format, &exported);
         assert!(out.ends_with("/app already matches the file\n"), "seed {seed}: {exported}{out}{err}");
     }

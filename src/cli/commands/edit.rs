@@ -28,6 +28,7 @@ use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, ImportStep};
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
+use crate::cli::transfer::twins::{self, FileKeys, HiddenTwin};
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 
@@ -178,6 +179,7 @@ impl From<ApplyError> for SaveError {
             ApplyError::Broken(failure) | ApplyError::Unconfirmed(failure) => Self::Unconfirmed(failure),
             ApplyError::TooLarge(failure)
             | ApplyError::ValueTooLarge(failure)
+            | ApplyError::NoSpace(failure)
             | ApplyError::Failed(failure) => Self::Refused(failure),
             ApplyError::NoTransactions | ApplyError::FixedIndex => refused(
                 "this server has no transactions; save the text with `spinney import --prune --one-by-one`",
@@ -436,9 +438,9 @@ impl Editable for EditedDirectory<'_> {
     fn save(&self, text: &str) -> Result<Option<u64>, SaveError> {
         // Editors on Windows may add a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
-        let content = formats::read_selected(text, TextFormat::Yaml, &self.key, Selection::default())
+        let mut content = formats::read_selected(text, TextFormat::Yaml, &self.key, Selection::default())
             .map_err(|error| SaveError::Refused(CommandFailure::plain(error.at(&self.key))))?;
-        let Some(wanted) = content.document else {
+        let Some(mut wanted) = content.document else {
             let purpose = if self.before.is_some() { "to delete all keys" } else { "for an empty directory" };
             let reason = format!("nothing was changed: the text is empty; write {{}} {purpose}");
             return Err(SaveError::Empty(CommandFailure::plain(reason)));
@@ -447,8 +449,17 @@ impl Editable for EditedDirectory<'_> {
             return Err(SaveError::Refused(CommandFailure::plain(format_args!(
                 "there is no value for {}; put a value that begins with # in quotes, write \"\" for an empty one, or \
                  remove the line to delete the key",
-                terminal::list(&content.without_value)
+                terminal::list(&Vec::from_iter(content.without_value))
             ))));
+        }
+        if let Some(before) = &self.before {
+            let mut keys = FileKeys {
+                nulls: &mut content.without_value,
+                lists: &mut content.lists,
+                secrets: &mut content.secrets,
+            };
+            twins::follow(&mut wanted, before, HiddenTwin::Refuse, &mut keys)
+                .map_err(|reason| SaveError::Refused(CommandFailure::plain(reason)))?;
         }
         if wanted == self.document && self.before.is_some() {
             return Ok(None);
@@ -475,6 +486,10 @@ impl Editable for EditedDirectory<'_> {
 /// for a new key, so saving would replace a value, or prune a directory, that they have not seen.
 fn find_unseen<'a>(stored: &'a StoredNode, shown: &Document, wanted: &Document) -> Option<&'a str> {
     let StoredContent::Directory(nodes) = &stored.content else { return None };
+    // An empty list has a mark that the user has not typed.
+    if wanted.is_empty_list() {
+        return None;
+    }
     nodes.iter().find_map(|node| {
         let wanted = child(wanted, name(&node.key))?;
         match child(shown, name(&node.key)) {

@@ -28,8 +28,14 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         return Err(CommandFailure::plain("--env-prefix is for .env files; remove it, or set --format env"));
     }
 
-    let backend = Backend::open_read_only(context, export.data_dir.as_deref())?;
-    let StoredSubtree { node, index, has_hidden } = backend.read_at(&key, true, export.at)?;
+    let backend = if export.stale {
+        Backend::connect_stale(context)?
+    } else {
+        Backend::open_read_only(context, export.data_dir.as_deref())?
+    };
+    let StoredSubtree { node, index, has_hidden } = backend
+        .read_at(&key, true, export.at)
+        .map_err(|failure| suggest_stale(context, export, &key, failure))?;
     let Some(node) = node else {
         return Err(CommandFailure::plain(match export.at {
             Some(at) => {
@@ -59,7 +65,8 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     };
     let document = exporter.document(node).ok_or_else(|| CommandFailure::plain("the key is not UTF-8"))?;
     let Exporter { metadata, secrets, omitted, .. } = exporter;
-    let ExportedFile { text, mut notes, mut losses } = format_file(export, &key, &document, &metadata)
+    let metadata = export.all.then_some(&metadata);
+    let ExportedFile { text, mut notes, mut losses } = format_file(export, &key, &document, metadata)
         .map_err(|error| CommandFailure::plain(error.at(&key)))?;
     notes.extend(omitted.notes());
     losses.extend(omitted.losses(if export.entries { "--all instead of --entries" } else { "--all" }));
@@ -69,8 +76,8 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
             "{lines}nothing was exported; use --partial to export the rest"
         )));
     }
-    io::stdout()
-        .write_all(formats::mark_secrets(text, export.format, export.entries, &secrets).as_bytes())?;
+    let text = formats::mark_secrets(text, export.format, export.entries, metadata, &secrets);
+    io::stdout().write_all(text.as_bytes())?;
 
     // Tell the user what the file lacks. This goes to stderr, so that it does not end up in the file.
     for note in &notes {
@@ -89,6 +96,22 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         report_users_and_roles(&backend);
     }
     Ok(())
+}
+
+/// Adds the advice to use `--stale` to the `failure` of a read of `key`, if that would have helped.
+fn suggest_stale(
+    context: &CommandContext,
+    export: &Export,
+    key: &str,
+    failure: CommandFailure,
+) -> CommandFailure {
+    let needs_quorum = !export.stale && export.data_dir.is_none();
+    let read_stale = || Backend::connect_stale(context)?.read_at(key, true, export.at);
+    if !needs_quorum || read_stale().is_err() {
+        return failure;
+    }
+    let advice = "If the cluster has no majority, add --stale to export what this member has, which may lack acknowledged writes.";
+    CommandFailure::with_code(format_args!("{}\n{advice}", failure.text().trim_end()), failure.code())
 }
 
 /// Returns what `edit` shows of the directory `key`, or `None` if its name is not UTF-8.
@@ -122,7 +145,7 @@ fn format_file(
     export: &Export,
     key: &str,
     document: &Document,
-    metadata: &Metadata,
+    metadata: Option<&Metadata>,
 ) -> Result<ExportedFile, FormatError> {
     if export.entries
         && let Document::Directory(children) = document
@@ -130,7 +153,6 @@ fn format_file(
         let text = formats::write_entries(children, export.format)?;
         return Ok(ExportedFile { text, ..ExportedFile::default() });
     }
-    let metadata = if export.all { Some(metadata) } else { None };
 
     // A .env file is flat, so subdirectories require names such as `PREFIX__DB__URL`.
     let needs_prefix = export.format == TextFormat::Env && document.has_directories();
@@ -141,13 +163,12 @@ fn format_file(
         return Ok(ExportedFile { text, ..ExportedFile::default() });
     };
 
-    let variables = ExportedVariables::of(document, prefix)?;
-    let ExportedVariables { empty, respelled, .. } = &variables;
+    let variables = ExportedVariables::of(document, prefix, metadata)?;
+    let empty = &variables.empty;
     if export.all
-        && let Some(path) = empty.first().or(respelled.first())
+        && let Some(path) = empty.first()
     {
-        let reason =
-            "--all makes an exact copy, but variables lose empty keys, capitals and -; use --format yaml";
+        let reason = "--all makes an exact copy, but variables lose empty keys; use --format yaml";
         return Err(FormatError::new(reason).below(path));
     }
 
@@ -163,13 +184,6 @@ fn format_file(
         let number = count(empty.len(), "empty key", "empty keys");
         losses.push(format!("{number} ({}): an empty variable counts as unset", keys(empty)));
     }
-    if !respelled.is_empty() {
-        let number = count(respelled.len(), "key", "keys");
-        let keys = keys(respelled);
-        losses.push(format!(
-            "the capitals or - of {number} ({keys}): where such a key is missing, `import` creates it in lower case and with _"
-        ));
-    }
     Ok(ExportedFile { text: formats::write_variables(&variables, metadata, prefix)?, notes, losses })
 }
 
@@ -181,8 +195,13 @@ fn check_round_trip(
     document: &Document,
 ) -> Result<(), FormatError> {
     let read = formats::read_selected(text, format, key, Selection::default());
-    if read.is_ok_and(|read| read.document.unwrap_or(Document::Directory(Children::new())) == *document) {
-        return Ok(());
+    let empty = Document::Directory(Children::new());
+    if let Ok(read) = read {
+        // An import does not mark its own directory as an empty list.
+        let read = read.document.as_ref().unwrap_or(&empty);
+        if read == document || document.is_empty_list() && *read == empty {
+            return Ok(());
+        }
     }
     Err(FormatError::new("`import` would not read these keys back from such a file; use another --format"))
 }
@@ -313,7 +332,8 @@ impl Exporter<'_> {
 
     /// Removes the keys in which settings record how they read a directory, except for a binding without which the
     /// file would mean something else: numbered keys can be a whole list, or edits of single items of a list in the
-    /// application's own file. With its binding, a directory is written as a map.
+    /// application's own file. With its binding, a directory is written as a map. The binding also tells an empty
+    /// list from an empty map.
     fn remove_settings_records(&self, children: &mut Children) {
         children.remove(FIELD_RECORD_NAME);
         let Some(binding) = children.remove(BINDING_NAME) else { return };
@@ -322,8 +342,10 @@ impl Exporter<'_> {
         let is_list =
             self.lists && (0..children.len()).all(|number| children.contains_key(&number.to_string()));
         let is_implied = is_list && binding == Document::text(WHOLE_LIST);
+        let is_empty_list = children.is_empty() && binding == Document::text(WHOLE_LIST);
         // Variables are meant for programs, which know no bindings.
-        if has_items && !is_implied && !self.has_entries && self.format != TextFormat::Env {
+        if (has_items && !is_implied || is_empty_list) && !self.has_entries && self.format != TextFormat::Env
+        {
             children.insert(BINDING_NAME.to_owned(), binding);
         }
     }

@@ -8,13 +8,15 @@ use std::path::{self, Path};
 
 use super::confirm::confirm;
 use super::export::{normalize_key, reject_empty_key};
-use crate::cli::args::{Import, ImportMode};
+use crate::cli::args::{Import, ImportMode, TextFormat};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
-use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
+use crate::cli::transfer::apply::{
+    ApplyOptions, IndexChange, apply, check, reason_for_transactions, transactions,
+};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, FileContent, Incompleteness, Metadata, Selection};
@@ -23,8 +25,16 @@ use crate::cli::transfer::plan::{
 };
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
+use crate::cli::transfer::twins::{self, FileKeys, HiddenTwin};
 use crate::cli::unrecorded;
 use crate::cli::verdict::{self, Undo};
+
+/// The exit code of a dry run that has found a difference, as in `diff`.
+const EXIT_DIFFERENT: u8 = 1;
+
+/// The exit code of a dry run in place of [`exit::BAD_ARGUMENTS`], which would look like a difference. `diff` uses it,
+/// too.
+const EXIT_NOT_COMPARED: u8 = 2;
 
 /// Everything that an import needs to know about a file, apart from its keys and values.
 #[derive(Default)]
@@ -37,6 +47,8 @@ pub(super) struct ImportSource {
     pub(super) index: Option<u64>,
     /// The keys that the file writes as lists.
     pub(super) lists: BTreeSet<String>,
+    /// The keys that the file sets to `null`.
+    pub(super) nulls: BTreeSet<String>,
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
     /// What the file contains, but the store cannot hold.
@@ -55,6 +67,8 @@ pub(super) struct ImportSource {
     /// Whether the names in the file take the spelling of matching keys in the store. This is needed for
     /// names derived from environment variables, which have lost their original case.
     pub(super) adapts_names: bool,
+    /// Set if the names in the file have been encoded, and so may have [twins] in the store.
+    pub(super) hidden_twin: Option<HiddenTwin>,
     /// Whether the keys are the entries of a table. A number in their names is then no index.
     pub(super) has_entries: bool,
     /// Whether the user has said that the directory is no table, although its stored values may look like one.
@@ -62,10 +76,25 @@ pub(super) struct ImportSource {
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
+    import_file(context, import).map_err(|failure| for_dry_run(failure, &import.mode))
+}
+
+/// Gives the failure of a dry run an exit code that differs from that for a difference, which has no text.
+pub(super) fn for_dry_run(failure: CommandFailure, mode: &ImportMode) -> CommandFailure {
+    if mode.dry_run && failure.code() == exit::BAD_ARGUMENTS && !failure.text().is_empty() {
+        return CommandFailure::with_code(failure.text().trim_end(), EXIT_NOT_COMPARED);
+    }
+    failure
+}
+
+fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
+    let (content, format) = read(import, &key)?;
     let FileContent {
         document,
+        without_value: nulls,
+        is_dump,
         metadata,
         lists,
         notes,
@@ -74,8 +103,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         scope,
         has_variable_names,
         secrets,
-        ..
-    } = read(import, &key)?;
+    } = content;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let mut wanted = match document {
@@ -100,6 +128,15 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
     // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
     // exactly.
     let adapts_names = has_variable_names && metadata.is_none();
+    let hidden_twin = if is_dump || metadata.is_some() || import.entries {
+        None
+    } else if format == TextFormat::Env {
+        Some(HiddenTwin::Follow)
+    } else if import.mode.prune && import.mode.hidden {
+        Some(HiddenTwin::Replace)
+    } else {
+        Some(HiddenTwin::Refuse)
+    };
     let ttls = metadata.as_ref().map(|metadata| absolute_ttls(&key, &metadata.ttl));
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
@@ -108,6 +145,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         ttls,
         index,
         lists,
+        nulls,
         notes,
         losses,
         incompleteness,
@@ -116,6 +154,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         renewed,
         secrets: secrets.iter().map(|path| absolute(&key, path)).collect(),
         adapts_names,
+        hidden_twin,
         has_entries: import.entries,
         is_no_table: import.no_entries,
     };
@@ -136,15 +175,17 @@ pub(super) fn import_source(
     let ImportSource {
         mut ttls,
         index: source_index,
-        lists,
+        mut lists,
+        mut nulls,
         notes,
         mut losses,
         incompleteness,
         scope,
         omitted,
         renewed,
-        secrets,
+        mut secrets,
         adapts_names,
+        hidden_twin,
         has_entries,
         is_no_table,
     } = source;
@@ -159,6 +200,11 @@ pub(super) fn import_source(
     if let Some(current) = &mut current {
         if adapts_names {
             formats::adapt_variables(&mut wanted, current);
+        }
+        if let Some(hidden_twin) = hidden_twin {
+            let mut keys = FileKeys { nulls: &mut nulls, lists: &mut lists, secrets: &mut secrets };
+            twins::follow(&mut wanted, current, hidden_twin, &mut keys)
+                .map_err(|reason| CommandFailure::plain(format_args!("nothing was changed: {reason}")))?;
         }
         follow_moves(&mut wanted, current, &mut ttls);
         if !has_hidden {
@@ -181,6 +227,7 @@ pub(super) fn import_source(
         prunes_hidden: hidden,
         settings: outline.directories.clone(),
         lists,
+        nulls,
         ttls,
         copies_store: source_index.is_some(),
         stale,
@@ -235,7 +282,8 @@ pub(super) fn import_source(
         }
         let transactions = transactions(&plan.steps, options);
         if transactions > 1 && !one_by_one {
-            writeln!(out, "too large for one transaction: the changes take {transactions} transactions")?;
+            let reason = reason_for_transactions(&plan.steps);
+            writeln!(out, "{reason}: the changes take {transactions} transactions")?;
         }
         out.flush()
     };
@@ -255,7 +303,7 @@ pub(super) fn import_source(
     // A dry run reports through its exit status whether the store differs from the file.
     if plan.steps.is_empty() && to.is_none() {
         return if dry_run && !left_behind.is_empty() {
-            Err(CommandFailure::silent(exit::BAD_ARGUMENTS))
+            Err(CommandFailure::silent(EXIT_DIFFERENT))
         } else {
             Ok(())
         };
@@ -266,7 +314,7 @@ pub(super) fn import_source(
         check_incomplete_file(&plan, incompleteness, file, prune)?;
     }
     if dry_run {
-        return Err(CommandFailure::silent(exit::BAD_ARGUMENTS));
+        return Err(CommandFailure::silent(EXIT_DIFFERENT));
     }
 
     if !yes {
@@ -326,7 +374,7 @@ fn check_incomplete_file(
 ) -> Result<(), CommandFailure> {
     let (loss, why) = match incompleteness {
         Incompleteness::MissingKeys(why) | Incompleteness::MissingValues(why) if plan.removals() > 0 => {
-            let cause = if prune { "--prune" } else { "replacing the lists" };
+            let cause = if prune { "--prune" } else { "the import" };
             (format!("{cause} would remove {}", count(plan.removals(), "key", "keys")), why)
         }
         Incompleteness::MissingValues(why) if plan.replacements() > 0 => {
@@ -347,8 +395,8 @@ fn shown(file: &Path) -> path::Display<'_> {
     if file == Path::new("-") { Path::new("stdin").display() } else { file.display() }
 }
 
-/// Reads and parses the file to import, or stdin if the file name is `-`.
-fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
+/// Reads and parses the file to import, or stdin if the file name is `-`. Also returns its format.
+fn read(import: &Import, key: &str) -> Result<(FileContent, TextFormat), CommandFailure> {
     let path = import.file.as_path();
     let failed = |what: String| CommandFailure::plain(format_args!("{}: {what}", shown(path)));
     let is_stdin = path == Path::new("-");
@@ -372,7 +420,9 @@ fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
         env_prefix: import.env_prefix.as_deref(),
         as_entries: import.entries,
     };
-    formats::read_selected(&text, format, key, selection).map_err(|error| failed(error.at(key)))
+    let content =
+        formats::read_selected(&text, format, key, selection).map_err(|error| failed(error.at(key)))?;
+    Ok((content, format))
 }
 
 /// Fails if `path` is missing or is a directory. This runs before the format is inferred from the name, which

@@ -52,6 +52,15 @@ pub(crate) fn transactions(mut steps: &[ImportStep], options: ApplyOptions) -> u
     batches
 }
 
+/// Returns why `steps` take several [`transactions`], for a message.
+pub(crate) fn reason_for_transactions(steps: &[ImportStep]) -> &'static str {
+    if steps.iter().map(ImportStep::size).sum::<usize>() > TRANSACTION_BYTES_MAX {
+        "too large for one transaction"
+    } else {
+        "the TTL of a directory changes in a request of its own"
+    }
+}
+
 /// Validates the changes in a dry run on the server, so that the user learns of a problem before anything is
 /// written. For example, an application may have installed a guard that rejects one of the new values.
 ///
@@ -169,6 +178,7 @@ pub(crate) fn apply(
                 ApplyError::TooLarge(failure)
                 | ApplyError::Broken(failure)
                 | ApplyError::Conflict(failure)
+                | ApplyError::NoSpace(failure)
                 | ApplyError::Failed(failure),
             ) if is_unconfirmed => {
                 drop(progress);
@@ -247,11 +257,16 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
         );
     }
 
+    let advice = match error {
+        ApplyError::NoSpace(_) => "Once there is space, run the same command again to make the rest.",
+        _ => "Run the same command again to make the rest.",
+    };
     let (text, code) = match error {
         ApplyError::TooLarge(failure)
         | ApplyError::ValueTooLarge(failure)
         | ApplyError::Broken(failure)
         | ApplyError::Unconfirmed(failure)
+        | ApplyError::NoSpace(failure)
         | ApplyError::Failed(failure) => (failure.text().to_owned(), failure.code()),
         ApplyError::Conflict(failure) => {
             let hint = "Another client has changed the key meanwhile; run the same command again.";
@@ -276,10 +291,7 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
         return CommandFailure::with_code(format_args!("nothing was changed: {text}"), code);
     }
     let done = format!("{done} of {}", count(all, "change was", "changes were"));
-    CommandFailure::with_code(
-        format_args!("{done} made before this error: {text}\nRun the same command again to make the rest."),
-        code,
-    )
+    CommandFailure::with_code(format_args!("{done} made before this error: {text}\n{advice}"), code)
 }
 
 /// Progress bar for changes that take several transactions. It is drawn on stderr, if that is a terminal.

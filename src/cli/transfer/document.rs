@@ -1,5 +1,5 @@
 //! [`Document`] is the tree of names and values in an imported or exported file, independent of the file's
-//! format. It contains no indexes or TTLs.
+//! format. It has the names of the keys as they are stored, and contains no indexes or TTLs.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -8,6 +8,7 @@ use std::fmt;
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::base::node::list::sort_items;
 use crate::cli::terminal;
+use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
 /// Children of a directory, by name.
 pub(crate) type Children = BTreeMap<String, Document>;
@@ -44,6 +45,25 @@ impl Document {
         Self::Directory(numbered.map(|(number, element)| (number.to_string(), element)).collect())
     }
 
+    /// Returns an empty list. It has no numbers that would tell it from an empty map, so it has the mark of a whole list.
+    pub(crate) fn empty_list() -> Self {
+        Self::Directory([(BINDING_NAME.to_owned(), Self::text(WHOLE_LIST))].into())
+    }
+
+    pub(crate) fn is_empty_list(&self) -> bool {
+        matches!(self, Self::Directory(children) if children.len() == 1
+            && matches!(children.get(BINDING_NAME), Some(Self::Value(mark)) if mark == WHOLE_LIST.as_bytes()))
+    }
+
+    /// Returns whether there is a key at `path`, which is relative to this directory.
+    pub(crate) fn contains(&self, path: &str) -> bool {
+        let found = path.split('/').try_fold(self, |document, name| match document {
+            Self::Directory(children) => children.get(name),
+            Self::Value(_) => None,
+        });
+        found.is_some()
+    }
+
     pub(crate) fn has_directories(&self) -> bool {
         let Self::Directory(children) = self else { return false };
         children.values().any(|child| matches!(child, Self::Directory(_)))
@@ -60,11 +80,14 @@ impl Document {
     }
 
     /// If this is a directory whose children are named `0`, `1`, `2` and so on without gaps, returns them in
-    /// that order. Returns `None` otherwise, and for an empty directory.
+    /// that order. Returns `None` otherwise, and for an empty directory other than an [empty list](Self::empty_list).
     pub(crate) fn elements(&self) -> Option<Vec<&Self>> {
         let Self::Directory(children) = self else { return None };
         if children.is_empty() {
             return None;
+        }
+        if self.is_empty_list() {
+            return Some(Vec::new());
         }
         (0..children.len()).map(|number| children.get(&number.to_string())).collect()
     }
@@ -138,9 +161,10 @@ fn directory<'a>(children: &'a mut Children, name: &str) -> Result<&'a mut Child
     }
 }
 
-/// Returns how many levels of nesting a field name stands for: 1 for `a`, and 3 for the path `a/b/c`.
-pub(crate) fn levels(name: &str) -> usize {
-    name.trim_prefix('/').split('/').count()
+/// Returns the depth of the field `name` in an object at the depth `level`. The path `a/b/c` at the top level has the
+/// depth 3.
+pub(crate) fn level_of(name: &str, level: usize) -> usize {
+    if level == 0 { name.trim_prefix('/').split('/').count() } else { level + 1 }
 }
 
 /// Fails if the nesting depth `level` exceeds the maximum depth of a key.
@@ -153,7 +177,7 @@ pub(crate) fn check_level(level: usize) -> Result<(), FormatError> {
     Ok(())
 }
 
-fn check_name(name: &str) -> Result<(), FormatError> {
+pub(crate) fn check_name(name: &str) -> Result<(), FormatError> {
     let reason = match name {
         "" => "a name is empty, or has an empty part between slashes",
         "." | ".." => "is not allowed as a name",

@@ -10,12 +10,13 @@
 use super::document::{Children, Document};
 use crate::base::node::meaning::{CLAIMS_NAME, WORKERS_NAME, is_name_of_queue_part};
 
-const MARK_NAME: &str = "_spinney_queue";
+pub(super) const MARK_NAME: &str = "_spinney_queue";
+pub(super) const MARK_VALUE: &str = "1";
 
 /// Turns the `children` of a queue's directory into their form in a file.
 pub(crate) fn mark(children: &mut Children) {
     children.retain(|name, _| !belongs_to_workers(name));
-    children.insert(MARK_NAME.to_owned(), Document::text("1"));
+    children.insert(MARK_NAME.to_owned(), Document::text(MARK_VALUE));
 }
 
 /// Whether a directory with these `children` is a queue.

@@ -6,6 +6,7 @@ mod counters;
 mod deploys;
 mod enabling_v3;
 mod encryption;
+mod exports;
 mod health;
 mod initial_members;
 mod joining;

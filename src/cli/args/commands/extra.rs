@@ -140,7 +140,8 @@ fn document_number(text: &str) -> Result<NonZeroUsize, &'static str> {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A directory becomes an object, and a value becomes a string. The command fails if the file cannot hold \
+    after_help = "A directory becomes an object, and a value becomes a string. Names are decoded, such as image%2Fpng to \
+        image/png. A key that no such name would bring back, such as a hidden one, is written as a path. The command fails if the file cannot hold \
         a key: a key with a TTL needs --all, and a value that is not UTF-8 needs --data-dir and --format yaml. The keys \
         of locks, leases and registrations are omitted, and reported on stderr. A queue is written without its claims.\n\nThe file has \
         secrets in clear text. It marks them, so that they stay masked after an import.\n\nExamples:\n  \
@@ -167,7 +168,7 @@ pub(crate) struct Export {
     #[arg(long, conflicts_with_all = ["all", "lists", "no_lists", "env_prefix"])]
     pub(crate) entries: bool,
     /// Include keys with a TTL, the remaining TTLs and the index, so that `import` can continue
-    /// from there
+    /// from there. Names are written as they are stored
     #[arg(long)]
     pub(crate) all: bool,
     /// Omit the keys that the file cannot hold, instead of failing
@@ -176,6 +177,9 @@ pub(crate) struct Export {
     /// Export the directory as it was after the change with this index; `spinney history` shows the indexes
     #[arg(long, value_name = "INDEX")]
     pub(crate) at: Option<u64>,
+    /// Export what the member in --endpoints has, even without a quorum; acknowledged writes may be missing
+    #[arg(long, conflicts_with = "data_dir")]
+    pub(crate) stale: bool,
     /// Read this data directory instead of a server; no server may have it open
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
@@ -193,11 +197,13 @@ impl Export {
         fails if another client has changed those keys meanwhile. More than 4 MiB of changes take several transactions. etcd's \
         v2 API has no transactions: there, several changes need --one-by-one.\n\nNumbers and dates are stored as they are \
         typed. A list becomes a directory with the keys 0, 1, 2 and so on, and replaces the stored list, \
-        even without --prune. Dumps of etcd and Consul are recognised: responses \
+        even without --prune. null removes a key. A name such as image/png or _default becomes one key with an encoded \
+        name, as in settings; only at the top level, a name with a slash is a path. Dumps of etcd and Consul are recognised: responses \
         of etcd's API, `etcdctl -o json ls -r`, `consul kv export`. To keep the names of their keys, import them into \
         /.\n\nA file of `export --all` or a dump of etcd also sets the remaining TTLs, and raises the index of the store to \
         that of the source.\n\nA queue is written as a whole, and only if the key is the queue's own directory, or the \
-        target has no such queue. Otherwise it is left alone, even with --prune.\n\nExamples:\n  spinney import /app app.toml\n  spinney import --prune --yes /app app.json\n  spinney export /app | \
+        target has no such queue. Otherwise it is left alone, even with --prune.\n\nWith --dry-run, the exit code is 0 without a \
+        difference, 1 with one, and 2 or more if the file is invalid or the import would fail.\n\nExamples:\n  spinney import /app app.toml\n  spinney import --prune --yes /app app.json\n  spinney export /app | \
         spinney --endpoints http://n2:2379 import --yes /app -\n  spinney import --data-dir ./data / all.json"
 )]
 pub(crate) struct Import {
@@ -239,10 +245,10 @@ pub(crate) struct ImportMode {
     /// Show the changes, and apply none; exit code 1 if there are any, or if keys of the source are left behind
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
-    /// With --prune, and in lists: also remove hidden keys, whose names begin with _
+    /// With --prune, in lists and below null: also remove hidden keys, whose names begin with _
     #[arg(long)]
     pub(crate) hidden: bool,
-    /// Accept a file that may be incomplete: it is empty, its last line has no line break, or it is a partial dump
+    /// Accept a file that may be incomplete: it is empty, a cut file of `export --all`, or a partial dump
     #[arg(long)]
     pub(crate) complete: bool,
     /// Omit what cannot be imported, such as a value for the key of a lock, instead of failing

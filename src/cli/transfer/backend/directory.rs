@@ -9,7 +9,7 @@ use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::transfer::reject_etcd_directory;
 use crate::compat::key_encoding::{self, ROLES_DIR, USERS_DIR};
 use crate::consensus::wal::WalError;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::store::{Put as PutBuilder, Store, Transaction};
 
 /// The size limit for a value and for a transaction, in bytes. It equals the highest limit that a server can
@@ -129,6 +129,7 @@ pub(super) fn apply(
             Error::DirectoryNotEmpty { key, .. } => ApplyError::NotEmpty { key: key.to_string() },
             Error::TooLarge { what: "transaction", .. } => ApplyError::TooLarge(failure),
             Error::TooLarge { setting: "value_bytes", .. } => value_too_large(&failure, steps),
+            _ if error.kind() == ErrorKind::NoSpace => ApplyError::NoSpace(failure),
             _ => ApplyError::Failed(failure),
         }
     })?;

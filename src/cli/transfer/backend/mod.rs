@@ -66,6 +66,8 @@ pub(crate) enum ApplyError {
     FixedIndex,
     /// The server has sent no response. It may have made the changes, or may still make them.
     Unconfirmed(CommandFailure),
+    /// The disk or the tree of the store is full.
+    NoSpace(CommandFailure),
     /// Any other error.
     Failed(CommandFailure),
 }
@@ -73,7 +75,13 @@ pub(crate) enum ApplyError {
 impl<'a> Backend<'a> {
     /// Connects to the servers.
     pub(crate) fn connect(context: &'a CommandContext) -> Result<Self, CommandFailure> {
-        Ok(Self::Server(Server { context, cluster: context.cluster()? }))
+        Ok(Self::Server(Server { context, cluster: context.cluster()?, needs_quorum: true }))
+    }
+
+    /// Connects to a member, to read what it has even without a quorum. Members can differ then, so this uses only
+    /// those that the user has named.
+    pub(crate) fn connect_stale(context: &'a CommandContext) -> Result<Self, CommandFailure> {
+        Ok(Self::Server(Server { context, cluster: context.cluster_as_given()?, needs_quorum: false }))
     }
 
     /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Never writes, so the

@@ -20,6 +20,8 @@ use crate::settings::Outline;
 pub(crate) struct Server<'a> {
     pub(super) context: &'a CommandContext,
     pub(super) cluster: ClusterClient,
+    /// Whether a read must include all acknowledged writes.
+    pub(super) needs_quorum: bool,
 }
 
 impl Server<'_> {
@@ -30,7 +32,8 @@ impl Server<'_> {
         at: Option<u64>,
     ) -> Result<StoredSubtree, CommandFailure> {
         let get = |key: &[u8]| {
-            let get = GetRequest { key, recursive: true, sorted: true, quorum: true, hidden, at };
+            let get =
+                GetRequest { key, recursive: true, sorted: true, quorum: self.needs_quorum, hidden, at };
             self.cluster.get(&get, self.context.deadline())
         };
         let response = match get(key.as_bytes()) {
@@ -90,7 +93,7 @@ impl Server<'_> {
     }
 
     pub(super) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
-        let Self { context, cluster } = self;
+        let Self { context, cluster, .. } = self;
         let users = cluster.users(context.deadline())?;
         let mut roles = cluster.roles(context.deadline())?;
         roles.retain(|role| role != "root");
@@ -116,7 +119,7 @@ impl Server<'_> {
         with_hidden: bool,
         index: Option<u64>,
     ) -> Result<u64, ApplyError> {
-        let Self { context, cluster } = self;
+        let Self { context, cluster, .. } = self;
         let transact = |index| transact(context, cluster, steps, with_hidden, index);
         let [step] = steps else { return transact(index) };
 
@@ -143,7 +146,7 @@ impl Server<'_> {
 
     pub(super) fn write_until(&self, to: u64) -> Result<u64, CommandFailure> {
         const KEY: &[u8] = b"/_spinney_index";
-        let Self { context, cluster } = self;
+        let Self { context, cluster, .. } = self;
         loop {
             let put = PutRequest { key: KEY, value: Some(b"raised by an import"), ..PutRequest::default() };
             let written = cluster.put(&put, context.deadline()).map_err(|error| timeout_hint(&error))?;
@@ -372,6 +375,9 @@ fn classify_response(status: u16, refusal: Option<ErrorBody>, steps: &[ImportSte
 
 /// Classifies the error of a request that tried to apply `steps`.
 fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
+    if let Some(reason) = lack_of_space(error) {
+        return ApplyError::NoSpace(CommandFailure::with_code(reason, exit::SERVER_ERROR));
+    }
     match error {
         // Code 108 is etcd's "Directory not empty".
         ClientError::Refused(refusal) if refusal.code == 108 => {
@@ -391,6 +397,19 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
             ApplyError::Conflict(CommandFailure::server(error))
         }
         _ => ApplyError::Failed(timeout_hint(error)),
+    }
+}
+
+/// Returns the server's reason if it has refused a write for lack of space, and so has certainly not applied it. etcd's
+/// code for this also stands for writes with an unknown outcome, so only the message tells them apart.
+fn lack_of_space(error: &ClientError) -> Option<&str> {
+    match error {
+        ClientError::Server { why: Some(why), .. } if why.starts_with("no space: ") => Some(why),
+        ClientError::Cluster(errors) => {
+            let is_refusal = |error: &ClientError| lack_of_space(error).is_some() || !error.is_unconfirmed();
+            if errors.iter().all(is_refusal) { errors.iter().find_map(lack_of_space) } else { None }
+        }
+        _ => None,
     }
 }
 

@@ -1,25 +1,35 @@
 //! `.env` files: a name, `=` and a value on each line.
 //!
-//! The parser is written by hand so that values are imported literally. Existing libraries expand `$HOME` in
+//! The parser is written by hand, so that a value depends only on the file. Existing libraries expand `$HOME` in
 //! a value from the environment of their own process, and offer no way to turn that off.
 
 use std::collections::HashMap;
 
+use super::names::{Shape, Spelling};
 use super::{FileContent, has_windows_path, text_of, variables};
 use crate::cli::terminal;
 use crate::cli::transfer::document::{Children, Document, FormatError, add};
+use crate::typed::convert::names::decode;
 
-const REFERENCE_ERROR: &str = "the value has a reference such as ${NAME}, which is not replaced; write the value itself, \
-    or use single quotes if you mean the literal text";
+const REFERENCE_ERROR: &str = "the value has a reference other than ${NAME} or $NAME for a name in an earlier line; write \
+    the value itself, or use single quotes if you mean the literal text";
+
+/// The maximum total size of the values that the references in a file repeat. Without a limit, a few lines could
+/// exhaust the memory.
+const REPEATED_BYTES_MAX: usize = 64 << 20;
+
+/// The maximum distance between the start of a hash, such as `$6$rounds=5000$salt$`, and its last `$`.
+const HASH_PREFIX_BYTES_MAX: usize = 256;
 
 /// Parses a `.env` file. If a prefix is given, either as `prefix` or in a comment that `export` wrote,
 /// `PREFIX__DB__URL` becomes the key `db/url`. Otherwise, each variable becomes a key of the same name.
-pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<FileContent, FormatError> {
+pub(super) fn read(text: &str, prefix: Option<&str>, spelling: Spelling) -> Result<FileContent, FormatError> {
     let pairs = assignments(text)?;
     let prefix = prefix.or_else(|| variables::from_comments(text));
+    let recorded = variables::recorded_keys(text);
     let (children, notes) = match prefix {
-        Some(prefix) => variables::keys(pairs, prefix)?,
-        None => flat_keys(pairs)?,
+        Some(prefix) => variables::keys(pairs, prefix, &recorded, spelling)?,
+        None => flat_keys(pairs, &recorded, spelling)?,
     };
     let document = if children.is_empty() { None } else { Some(Document::Directory(children)) };
     Ok(FileContent { document, notes, has_variable_names: prefix.is_some(), ..FileContent::default() })
@@ -27,14 +37,23 @@ pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<FileContent, Form
 
 /// Turns each variable into a key of the same name. Also returns a note that suggests `--env-prefix` if a
 /// name looks like a path, as `APP__DB__URL` does.
-fn flat_keys(pairs: Vec<(String, String)>) -> Result<(Children, Vec<String>), FormatError> {
+fn flat_keys(
+    pairs: Vec<(String, String)>,
+    recorded: &[String],
+    spelling: Spelling,
+) -> Result<(Children, Vec<String>), FormatError> {
     let note = pairs.iter().find_map(|(name, _)| {
         let prefix = crate::cli::args::env_prefix(name.split_once("__")?.0).ok()?;
         let name = terminal::name(name);
         Some(format!("a name such as {name} is one key; use --env-prefix {prefix} to read it as a path"))
     });
+    let recorded: HashMap<_, _> = recorded.iter().map(|name| (decode(name), name)).collect();
     let mut children = Children::new();
     for (name, value) in pairs {
+        let name = match recorded.get(name.as_str()) {
+            Some(&stored) => stored.clone(),
+            None => spelling.stored_path(&name, Shape::Other).into_owned(),
+        };
         add(&mut children, name, Document::text(value))?;
     }
     Ok((children, note.into_iter().collect()))
@@ -45,7 +64,8 @@ fn assignments(text: &str) -> Result<Vec<(String, String)>, FormatError> {
     let line_at = |offset: usize| text[..offset].matches('\n').count() + 1;
     let mut assignments: Vec<(String, String)> = Vec::new();
     // For each name, its offset in `text` and its position in `assignments`.
-    let mut first_lines = HashMap::new();
+    let mut first_lines: HashMap<&str, (usize, usize)> = HashMap::new();
+    let mut repeated_bytes = 0;
     let mut rest = text;
     // Skip byte order marks like white space. They occur in the middle of a file that was joined from several
     // with `cat`.
@@ -65,12 +85,18 @@ fn assignments(text: &str) -> Result<Vec<(String, String)>, FormatError> {
         let name = name.trim_end();
         let exported = name.strip_prefix("export").filter(|name| name.starts_with(char::is_whitespace));
         let name = exported.map_or(name, str::trim_start);
+        if name.is_empty() {
+            return Err(failed("a name is empty; write NAME=value"));
+        }
         if !is_valid_name(name) {
             // The line may be a command of a shell script, or `set A=1` from a Windows batch file.
             return Err(failed("a name has a space, a # or a quote; write NAME=value"));
         }
 
-        let ParsedValue { value, after } = parse_value(value).map_err(failed)?;
+        let earlier =
+            |name: &str| first_lines.get(name).map(|&(_, position)| assignments[position].1.as_str());
+        let mut references = References { earlier: &earlier, repeated_bytes: &mut repeated_bytes };
+        let ParsedValue { value, after } = parse_value(value, &mut references).map_err(failed)?;
         rest = after;
         match first_lines.get(name) {
             None => {
@@ -103,7 +129,10 @@ struct ParsedValue<'a> {
 }
 
 /// Parses the quoted or unquoted value at the start of `text`.
-fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
+fn parse_value<'a>(
+    text: &'a str,
+    references: &mut References<'_, '_>,
+) -> Result<ParsedValue<'a>, &'static str> {
     let line = text.lines().next().unwrap_or_default();
     let Some(quote @ ('"' | '\'' | '`')) = line.trim_start().chars().next() else {
         // Reject a line continuation. A backslash directly after other text is allowed, because it may be the
@@ -111,11 +140,8 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
         if line.strip_suffix('\\').is_some_and(|before| before.is_empty() || before.ends_with([' ', '\t'])) {
             return Err("the value continues on the next line; write it on one line, or in quotes");
         }
-        let value = line[..comment_start(line)].trim();
-        if value.char_indices().any(|(at, _)| starts_with_reference(&value[at..])) {
-            return Err(REFERENCE_ERROR);
-        }
-        return Ok(ParsedValue { value: value.to_owned(), after: &text[line.len()..] });
+        let typed = line[..comment_start(line)].trim();
+        return Ok(ParsedValue { value: unquoted_value(typed, references)?, after: &text[line.len()..] });
     };
 
     // A quoted value extends to the closing quote, which may be on a later line.
@@ -146,11 +172,79 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
                 Some((_, other)) => value.extend(['\\', other]),
                 None => break,
             },
-            _ if quote != '\'' && starts_with_reference(&text[1 + at..]) => return Err(REFERENCE_ERROR),
+            '$' if quote != '\'' => {
+                let (before, rest) = text[1..].split_at(at);
+                let len = references.replace(before, rest, &mut value)?;
+                // A reference is ASCII, so each of its bytes is a character.
+                characters.by_ref().take(len - 1).for_each(drop);
+            }
             _ => value.push(character),
         }
     }
     Err("the closing quote is missing; was the file cut off?")
+}
+
+/// Replaces the references in a value without quotes.
+fn unquoted_value(typed: &str, references: &mut References<'_, '_>) -> Result<String, &'static str> {
+    let mut value = String::new();
+    let mut copied = 0;
+    while let Some(distance) = typed[copied..].find('$') {
+        let (before, rest) = typed.split_at(copied + distance);
+        // Here, a shell reads `\$` as an escape, but other programs keep the backslash.
+        if before.ends_with('\\') && starts_with_reference(rest) {
+            return Err(REFERENCE_ERROR);
+        }
+        value.push_str(&before[copied..]);
+        copied = before.len() + references.replace(before, rest, &mut value)?;
+    }
+    Ok(value + &typed[copied..])
+}
+
+/// Replaces references by the values of earlier lines.
+struct References<'a, 'v> {
+    earlier: &'a dyn Fn(&str) -> Option<&'v str>,
+    /// The size of all replacements in the file so far.
+    repeated_bytes: &'a mut usize,
+}
+
+impl References<'_, '_> {
+    /// Appends to `value` what the `$` at the start of `rest` stands for, and returns how many bytes of `rest` that
+    /// covers. `before` is the part of the typed value that precedes it.
+    fn replace(&mut self, before: &str, rest: &str, value: &mut String) -> Result<usize, &'static str> {
+        let has_braces = rest.starts_with("${");
+        let after = &rest[if has_braces { 2 } else { 1 }..];
+        let name_len = after.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
+        let (name, after) = after.split_at(name_len);
+
+        let starts_with_digit = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+        let is_complete = if has_braces { after.starts_with('}') } else { !starts_with_digit(name) };
+        if is_complete && let Some(earlier) = (self.earlier)(name) {
+            *self.repeated_bytes += earlier.len();
+            if *self.repeated_bytes > REPEATED_BYTES_MAX {
+                return Err("the references in the file repeat more than 64 MiB; use fewer");
+            }
+            value.push_str(earlier);
+            return Ok(name.len() + if has_braces { "${}".len() } else { "$".len() });
+        }
+
+        // In a hash such as `$2y$10$N9qo…`, the part after the last `$` can look like a name.
+        let is_in_hash = || {
+            let word = before
+                .bytes()
+                .rev()
+                .take(HASH_PREFIX_BYTES_MAX)
+                .take_while(|byte| !byte.is_ascii_whitespace());
+            let word = &before.as_bytes()[before.len() - word.count()..];
+            word.array_windows().any(|[sign, next]| *sign == b'$' && next.is_ascii_digit())
+        };
+        let is_text = !starts_with_reference(rest)
+            || !has_braces && (starts_with_digit(name) || !name.is_empty() && is_in_hash());
+        if !is_text {
+            return Err(REFERENCE_ERROR);
+        }
+        value.push('$');
+        Ok(1)
+    }
 }
 
 /// Returns whether `typed`, the text between double quotes, has a Windows path that its escapes would change.
@@ -201,7 +295,7 @@ pub(super) fn write(children: &Children) -> Result<String, FormatError> {
                 return Err(FormatError::new(reason).below(name));
             }
         };
-        if !is_valid_name(name) {
+        if name.is_empty() || name.contains('\0') || !is_valid_name(name) {
             let reason = "is not possible as a name in a .env file; use --format yaml";
             return Err(FormatError::new(reason).below(name));
         }
@@ -240,7 +334,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Option<Document>, FormatError> {
-        super::read(text, None).map(|content| content.document)
+        super::read(text, None, Spelling::Decoded).map(|content| content.document)
     }
 
     #[test]
@@ -312,6 +406,15 @@ mod tests {
             assert!(error.starts_with("line 1: the value has a reference"), "{value}: {error}");
         }
         assert!(read("E='${X}'\nF=\"\\${X}\"\nG=5$ # $X\n").is_ok());
+    }
+
+    #[test]
+    fn references_cannot_fill_the_memory() {
+        let mut text = format!("A0={}\n", "x".repeat(1 << 20));
+        for level in 1..9 {
+            text += &format!("A{level}={}\n", format!("${{A{}}}", level - 1).repeat(10));
+        }
+        assert!(read(&text).unwrap_err().at("/").contains("repeat more than 64 MiB"));
     }
 
     #[test]

@@ -9,26 +9,51 @@ use serde_json::value::RawValue;
 
 use super::OrderedDocument;
 use super::metadata::{self, Metadata};
+use super::names::Spelling;
 use super::nested::{Converter, ParsedNode};
-use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, level_of};
 
 /// Parses JSON from which the comments have been removed already. A top-level field named `//` does not
-/// become a key: it is returned as the metadata of an export if it is an object, and ignored otherwise.
+/// become a key: it is returned as the metadata of an export if it is an object, and ignored otherwise. Further down,
+/// such a field is ignored if it holds text.
 pub(super) fn read(
     text: &str,
     converter: &mut Converter,
 ) -> Result<(Document, Option<Metadata>), FormatError> {
     let whole = check_syntax(text)?;
     if !whole.get().starts_with('{') {
-        return Ok((converter.document(node(whole, 0)?)?, None));
+        return Ok((converter.file(without_comment_fields(node(whole, 0)?))?, None));
     }
 
     let Fields(mut fields) = parse(whole.get())?;
     let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
     let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
-    let document = converter.document(directory(fields, 0)?)?;
     let metadata = metadata.map(metadata::parse).transpose()?;
+    converter.spelling = Spelling::of(metadata.as_ref());
+    let document = converter.file(without_comment_fields(directory(fields, 0)?))?;
     Ok((document, metadata))
+}
+
+/// Removes the fields named `//` that hold a text or a list of lines, which are comments by convention.
+fn without_comment_fields(parsed: ParsedNode) -> ParsedNode {
+    let is_comment = |name: &str, value: &ParsedNode| match value {
+        _ if name != metadata::FIELD => false,
+        ParsedNode::List(lines) => lines.iter().all(|line| matches!(line, ParsedNode::Text(_))),
+        value => matches!(value, ParsedNode::Text(_)),
+    };
+    match parsed {
+        ParsedNode::List(items) => ParsedNode::List(items.into_iter().map(without_comment_fields).collect()),
+        ParsedNode::Map(fields) => {
+            let mut kept = Vec::new();
+            for (name, value) in fields {
+                if !is_comment(&name, &value) {
+                    kept.push((name, without_comment_fields(value)));
+                }
+            }
+            ParsedNode::Map(kept)
+        }
+        scalar => scalar,
+    }
 }
 
 /// Parses JSON without comments, in which no field has a special meaning.
@@ -101,7 +126,7 @@ fn node(raw: &RawValue, level: usize) -> Result<ParsedNode, FormatError> {
 fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<ParsedNode, FormatError> {
     let mut children = Vec::new();
     for (name, field) in fields {
-        let child = node(field, level + levels(&name)).map_err(|error| error.below(&name))?;
+        let child = node(field, level_of(&name, level)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
     Ok(ParsedNode::Map(children))
@@ -265,7 +290,7 @@ mod tests {
         };
         let text = write(&document, Some(&metadata), true).unwrap();
         assert_eq!(read(&text).unwrap(), (document, Some(metadata)), "{text}");
-        assert!(read(r#"{"a": {"//": "1"}}"#).is_err());
+        assert_eq!(read(r#"{"a": [{"//": "1", "//": ["2"]}]}"#), read(r#"{"a": [{}]}"#));
     }
 
     #[test]

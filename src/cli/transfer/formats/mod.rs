@@ -10,6 +10,8 @@
 //! that they have in the file, such as `1.10`, `0o755` or `yes`. [`nested`] explains where this differs from
 //! loading the same file as an application's settings. With `--entries`, values are stored as JSON instead: see [`entries`].
 //!
+//! [`names`] converts between the names in a file and those of keys.
+//!
 //! Start reading at [`read_selected`] and [`write()`], which dispatch to one module per format.
 
 mod dumps;
@@ -18,6 +20,7 @@ mod entries;
 mod env;
 mod json;
 mod metadata;
+mod names;
 mod nested;
 #[cfg(feature = "cli")]
 pub(crate) mod plain;
@@ -37,6 +40,7 @@ use super::document::{Children, Document, FormatError, in_order};
 use crate::cli::args::TextFormat;
 use crate::cli::output::count;
 use crate::cli::terminal::list;
+use names::Spelling;
 use nested::Converter;
 
 pub(crate) use encoding::decode;
@@ -58,7 +62,7 @@ pub(crate) struct FileContent {
     /// What the file contains, but the store cannot hold. An import needs `--partial` to leave it out.
     pub(crate) losses: Vec<String>,
     /// The keys that the file names with `null` or no value. They are not in `document`.
-    pub(crate) without_value: Vec<String>,
+    pub(crate) without_value: BTreeSet<String>,
     /// The keys that the file writes as lists. In `document`, they look like maps with numbers as names.
     pub(crate) lists: BTreeSet<String>,
     /// The paths of the values that the file marks as secret.
@@ -71,6 +75,8 @@ pub(crate) struct FileContent {
     /// Whether the key names were derived from variables such as `APP__DB__URL`. Such names have lost their
     /// original case, and the difference between `-` and `_`.
     pub(crate) has_variable_names: bool,
+    /// Whether the file is a dump of etcd or Consul, which has the names of keys as they are stored.
+    pub(crate) is_dump: bool,
 }
 
 /// A suspicion that a file is incomplete, with the reason to show to the user. Unless `--complete` is given,
@@ -117,15 +123,10 @@ pub(crate) fn read_selected(
     let mut converter = Converter::default();
     let mut content = read_with(text, format, key, selection, &mut converter)?;
     converter.check_lists()?;
-    content.notes.extend(converter.notes(key, content.metadata.is_some()));
+    content.notes.extend(converter.notes(key));
     content.without_value = converter.null_keys(key);
     content.lists = converter.list_keys(key);
-    content.secrets = secrets::read(text, format, selection.as_entries);
-    if content.has_variable_names {
-        // A key that the target lacks is created in this spelling.
-        let respelled = content.secrets.iter().map(|path| path.to_ascii_lowercase().replace('-', "_"));
-        content.secrets.extend(Vec::from_iter(respelled));
-    }
+    content.secrets = secrets::read(text, format, selection.as_entries, converter.spelling);
     Ok(content)
 }
 
@@ -155,14 +156,18 @@ fn read_with(
         return Err(FormatError::new(reason));
     }
 
+    // JSON has its metadata in a field.
+    let metadata = if format == TextFormat::Json { None } else { metadata::from_comments(text)? };
+    converter.spelling = Spelling::of(metadata.as_ref());
+
     let plain = |document| FileContent { document, ..FileContent::default() };
     let content = match format {
         _ if selection.as_entries => entries::read(text, format, selection.document).map(plain),
         TextFormat::Json => read_json(text, key, converter),
         TextFormat::Toml => toml::read(text, converter).map(plain),
         TextFormat::Yaml => yaml::read(text, selection.document, converter).map(plain),
-        TextFormat::Env => env::read(text, selection.env_prefix),
-        TextFormat::Properties => properties::read(text, selection.document).map(plain),
+        TextFormat::Env => env::read(text, selection.env_prefix, converter.spelling),
+        TextFormat::Properties => properties::read(text, selection.document, converter.spelling).map(plain),
     };
 
     // A no-break space looks like a normal space, so point it out as a possible cause of the error.
@@ -181,16 +186,9 @@ fn read_with(
     if format == TextFormat::Json {
         return Ok(content);
     }
-    let incompleteness = if !text.ends_with('\n') {
-        Some(Incompleteness::MissingKeys("its last line has no line break, as in a file that was cut off"))
-    } else if metadata::lacks_end(text) {
-        Some(Incompleteness::MissingKeys(
-            "it lacks the last line that `export --all` wrote, as a file that was cut off",
-        ))
-    } else {
-        None
-    };
-    let metadata = metadata::from_comments(text)?;
+    let incompleteness = metadata::lacks_end(text).then_some(Incompleteness::MissingKeys(
+        "it lacks the last line that `export --all` wrote, as a file that was cut off",
+    ));
     if selection.as_entries && metadata.is_some() {
         return Err(FormatError::new(
             "`export --all` has written this file, so its values are encoded already; remove --entries",
@@ -206,7 +204,7 @@ fn read_json(text: &str, key: &str, converter: &mut Converter) -> Result<FileCon
         return Ok(FileContent::default());
     }
     if let Some(dump) = dumps::recognise(&text, key) {
-        return dump;
+        return dump.map(|content| FileContent { is_dump: true, ..content });
     }
     let (document, metadata) = json::read(&text, converter)?;
     Ok(FileContent { document: Some(document), metadata, ..FileContent::default() })
@@ -220,17 +218,20 @@ pub(crate) fn write(
     format: TextFormat,
     lists: bool,
 ) -> Result<String, FormatError> {
-    let text = match format {
-        TextFormat::Json => return json::write(document, metadata, lists),
-        TextFormat::Toml => toml::write(document, lists)?,
-        TextFormat::Yaml => yaml::write(document, lists),
-        TextFormat::Env => match document {
-            Document::Directory(children) => env::write(children)?,
-            Document::Value(_) => String::new(),
-        },
-        TextFormat::Properties => properties::write(document)?,
+    let spelling = Spelling::of(metadata);
+    let in_file = || spelling.for_file(document);
+    let (comments, text) = match (format, document) {
+        (TextFormat::Json, _) => return json::write(&in_file(), metadata, lists),
+        (TextFormat::Toml, _) => (String::new(), toml::write(&in_file(), lists)?),
+        (TextFormat::Yaml, _) => (String::new(), yaml::write(&in_file(), lists)),
+        (TextFormat::Properties, _) => (String::new(), properties::write(&in_file())?),
+        (TextFormat::Env, Document::Directory(children)) => {
+            let variables = ExportedVariables::flat(children, spelling)?;
+            (variables.comments(), env::write(&variables.values)?)
+        }
+        (TextFormat::Env, Document::Value(_)) => Default::default(),
     };
-    Ok(metadata::assemble_file(metadata, "", &text))
+    Ok(metadata::assemble_file(metadata, &comments, &text))
 }
 
 /// Formats `variables` as a .env file. Their common `prefix` is recorded in a comment, so that `import` can
@@ -240,7 +241,8 @@ pub(crate) fn write_variables(
     metadata: Option<&Metadata>,
     prefix: &str,
 ) -> Result<String, FormatError> {
-    Ok(metadata::assemble_file(metadata, &variables::to_comment(prefix), &env::write(&variables.values)?))
+    let comments = variables::to_comment(prefix) + &variables.comments();
+    Ok(metadata::assemble_file(metadata, &comments, &env::write(&variables.values)?))
 }
 
 /// Returns whether the format can represent values that are not UTF-8.
@@ -421,7 +423,7 @@ mod tests {
                 );
             }
         }
-        let variables = ExportedVariables::of(&list, "APP").unwrap();
+        let variables = ExportedVariables::of(&list, "APP", None).unwrap();
         assert_eq!(letters(write_variables(&variables, None, "APP").unwrap()), "abcdefghijkl");
     }
 
@@ -476,7 +478,7 @@ mod tests {
 
     #[test]
     fn paths_and_aliases_count_as_levels() {
-        let path = "a/".repeat(600) + "a";
+        let path = "a/".repeat(999) + "a";
         let list = |inner: &str| format!("{}{inner}{}", "[".repeat(200), "]".repeat(200));
         let aliases = (1..7).map(|n| format!("a{n}: &a{n} {}\n", list(&format!("*a{}", n - 1))));
         let texts = [

@@ -1,21 +1,19 @@
 //! The rules that turn the values of a JSON, TOML or YAML file into keys.
 //!
 //! An application can also load a file in these formats directly as its settings. Importing the file into the
-//! store should give that application the same settings. Therefore, `null` creates no key, and a map key such
-//! as `/api/v1` becomes a single percent-encoded name.
+//! store should give that application the same settings. Therefore, `null` stands for no key, and the key of a map,
+//! such as `image/png`, becomes [one encoded name](super::names).
 //!
-//! The same result is not always possible, because `import` also reads exports, and files for applications
-//! that read values as text. In those files, `a/b` is a path, `a%2Fb` is already encoded, and the version
-//! `1.10` must not become `1.1`. The [`Converter`] leaves such names and values unchanged, and tells the user
-//! which keys would be read differently from a settings file.
+//! The same result is not always possible, because `import` also reads flat lists of keys, and files for applications
+//! that read values as text. In those files, `a/b` at the top level is a path, and the version `1.10` must not become
+//! `1.1`. The [`Converter`] tells the user which keys would be read differently from a settings file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::names::{Shape, Spelling};
 use crate::cli::output::count;
 use crate::cli::terminal::list;
 use crate::cli::transfer::document::{Document, FormatError, below, children_of};
-use crate::state::tree::v3::ESCAPE;
-use crate::typed::convert::names::{decode as decode_name, encode as encode_name};
 
 /// A value parsed from JSON, TOML or YAML, before it is converted into keys. The parsers limit the nesting
 /// depth, so it is safe to recurse over it.
@@ -30,6 +28,23 @@ pub(super) enum ParsedNode {
     Map(Vec<(String, Self)>),
 }
 
+impl ParsedNode {
+    fn shape(&self) -> Shape<'_> {
+        let is_empty_value = |child: &Self| matches!(child, Self::Text(text) if text.is_empty());
+        match self {
+            Self::Text(text) => Shape::Text(text),
+            Self::Unquoted(text) => Shape::Text(text.as_bytes()),
+            Self::List(items) if !items.is_empty() && items.iter().all(is_empty_value) => Shape::EmptyValues,
+            Self::Map(fields)
+                if !fields.is_empty() && fields.iter().all(|(_, field)| is_empty_value(field)) =>
+            {
+                Shape::EmptyValues
+            }
+            _ => Shape::Other,
+        }
+    }
+}
+
 /// A reason to warn the user that a key may not be imported as they expect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ImportWarning {
@@ -37,8 +52,6 @@ enum ImportWarning {
     Null,
     /// The name contains `/`, and was read as a path.
     Path,
-    /// The name contains percent-encoding, which was kept.
-    EncodedName,
     /// The value is a number or bool that a parser would normalise, such as `1_000`. Its spelling was kept.
     Spelling,
     /// The value is a TOML date, and was kept as text.
@@ -48,6 +61,7 @@ enum ImportWarning {
 /// Converts the parsed values of one file into a tree of keys, and collects warnings about them for the user.
 #[derive(Default)]
 pub(super) struct Converter {
+    pub(super) spelling: Spelling,
     /// Names from the top of the file down to the current value.
     path: Vec<String>,
     /// For each kind of warning, the paths of the keys that it applies to.
@@ -59,8 +73,19 @@ pub(super) struct Converter {
 }
 
 impl Converter {
+    /// Converts the content of a whole file.
+    pub(super) fn file(&mut self, parsed: ParsedNode) -> Result<Document, FormatError> {
+        let document = self.document(parsed)?;
+
+        // `children_of` detects all other duplicates, but is not given the null fields.
+        match self.null_paths().find(|path| document.contains(path)) {
+            Some(path) => Err(FormatError::new("occurs twice; remove one").below(path)),
+            None => Ok(document),
+        }
+    }
+
     /// Converts a value with everything below it.
-    pub(super) fn document(&mut self, parsed: ParsedNode) -> Result<Document, FormatError> {
+    fn document(&mut self, parsed: ParsedNode) -> Result<Document, FormatError> {
         match parsed {
             // Lists and maps handle null children themselves, so this case means that the whole file is
             // `null`. The caller then rejects it, like any file that consists of a single value.
@@ -83,6 +108,11 @@ impl Converter {
 
     fn list(&mut self, items: Vec<ParsedNode>) -> Result<Document, FormatError> {
         self.lists.push(self.path.clone());
+        // A whole file `[]` is also an empty dump of Consul, which must not leave a mark.
+        if items.is_empty() && !self.path.is_empty() {
+            return Ok(Document::empty_list());
+        }
+
         let mut documents = Vec::new();
         for (number, item) in items.into_iter().enumerate() {
             self.path.push(number.to_string());
@@ -98,47 +128,39 @@ impl Converter {
 
     fn directory(&mut self, fields: Vec<(String, ParsedNode)>) -> Result<Document, FormatError> {
         let mut children = Vec::new();
-        let mut nulls = BTreeSet::new();
         for (name, value) in fields {
-            let name = self.enter(name);
+            let name = self.enter(&name, value.shape());
             if matches!(value, ParsedNode::Null) {
                 self.warn(ImportWarning::Null);
-                nulls.insert(name);
             } else {
                 let child = self.document(value).map_err(|error| error.below(&name))?;
                 children.push((name, child));
             }
             self.path.pop();
         }
-
-        // Reject a name that occurs both with null and with a value. `children_of` detects all other
-        // duplicates, but is not given the null fields.
-        if let Some((name, _)) = children.iter().find(|(name, _)| nulls.contains(name)) {
-            return Err(FormatError::new("occurs twice; remove one").below(name));
-        }
         children_of(children).map(Document::Directory)
     }
 
     /// Descends into the field `name` by appending it to the current path. Returns the name or path under
-    /// which the field is stored, percent-encoded if necessary.
-    fn enter(&mut self, name: String) -> String {
-        // At the top level, `/db/url` is a path, as in a flat list of keys. Further down, a path can only be
-        // relative, so a name such as `/api/v1` or `https://example.com` must be a map key, and is encoded.
-        // The name `//` is a misplaced JSON comment. It stays unencoded, so that it is rejected later.
-        let is_relative_path = name.split('/').all(|part| !matches!(part, "" | "." | ".."));
-        if !self.path.is_empty() && !is_relative_path && name != "//" {
-            let encoded = encode_name(&name).into_owned();
-            self.path.push(encoded.clone());
-            return encoded;
-        }
+    /// which the field is stored.
+    fn enter(&mut self, name: &str, shape: Shape<'_>) -> String {
+        let stored = if self.path.is_empty() {
+            self.spelling.stored_path(name, shape)
+        } else {
+            self.spelling.stored_name(name, shape)
+        };
+        self.path.push(stored.trim_start_matches('/').to_owned());
 
-        self.path.push(name.trim_start_matches('/').to_owned());
-        if name.contains('/') {
+        // `export` writes paths for hidden and encoded names, so those are intended.
+        if stored.contains('/') && !stored.contains('%') && !stored.contains("/_") && !stored.starts_with('_')
+        {
             self.warn(ImportWarning::Path);
-        } else if decode_name(&name) != name && !name.starts_with(ESCAPE) {
-            self.warn(ImportWarning::EncodedName);
         }
-        name
+        stored.into_owned()
+    }
+
+    fn null_paths(&self) -> impl Iterator<Item = &String> {
+        self.warnings.get(&ImportWarning::Null).into_iter().flatten()
     }
 
     fn warn(&mut self, warning: ImportWarning) {
@@ -154,8 +176,8 @@ impl Converter {
     }
 
     /// Returns the keys below `dir` that were omitted, because their value is null.
-    pub(super) fn null_keys(&self, dir: &str) -> Vec<String> {
-        self.warnings.get(&ImportWarning::Null).into_iter().flatten().map(|path| below(dir, path)).collect()
+    pub(super) fn null_keys(&self, dir: &str) -> BTreeSet<String> {
+        self.null_paths().map(|path| below(dir, path)).collect()
     }
 
     /// Returns the keys that the file's lists get in an import into `dir`.
@@ -168,25 +190,18 @@ impl Converter {
 
     /// Formats the collected warnings for an import into `dir`. They mention keys but never values, because a
     /// value may be a secret.
-    pub(super) fn notes(&self, dir: &str, is_export: bool) -> Vec<String> {
+    pub(super) fn notes(&self, dir: &str) -> Vec<String> {
         let mut notes = Vec::new();
         for (warning, paths) in &self.warnings {
             let number = count(paths.len(), "key", "keys");
             let keys = list(&paths.iter().map(|path| below(dir, path)).collect::<Vec<_>>());
             notes.push(match warning {
-                // An export contains names exactly as they were stored, so their percent-encoding is
-                // intended.
-                ImportWarning::EncodedName if is_export => continue,
                 ImportWarning::Null => format!(
-                    "omitted {number} with null or no value ({keys}): write \"\" for an empty value"
+                    "omitted {number} with null or no value ({keys}): this removes a stored key; write \"\" for an empty value"
                 ),
                 ImportWarning::Path => format!(
                     "read / as a path in {number} ({keys}): in a settings file, such a name is one key of a map; \
-                     write %2F for each / to import it as one"
-                ),
-                ImportWarning::EncodedName => format!(
-                    "kept the percent-encoding of {number} ({keys}): settings decode such a name in the store, \
-                     but not in a settings file; write %25 if you mean the character %"
+                     write it as /a%2Fb to import a/b as one"
                 ),
                 ImportWarning::Spelling => format!(
                     "kept the spelling of {number} ({keys}): in a settings file, 1_000 would become 1000, 2.0 \

@@ -45,7 +45,7 @@ pub fn write_file(document: &Document, format: &str, lists: bool) -> Result<Stri
 ///
 /// Returns the message that `export` would print if a key cannot be written as a variable.
 pub fn write_variables(document: &Document, prefix: &str) -> Result<(String, bool), String> {
-    let variables = ExportedVariables::of(document, prefix).map_err(|error| error.at("/"))?;
+    let variables = ExportedVariables::of(document, prefix, None).map_err(|error| error.at("/"))?;
     let text = super::write_variables(&variables, None, prefix).map_err(|error| error.at("/"))?;
-    Ok((text, variables.empty.is_empty() && variables.respelled.is_empty()))
+    Ok((text, variables.empty.is_empty()))
 }

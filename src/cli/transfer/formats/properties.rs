@@ -6,12 +6,17 @@
 
 use std::num::NonZeroUsize;
 
+use super::names::{Shape, Spelling};
 use super::{FilePart, select_document, text_of};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, in_order};
 
 /// Parses a `.properties` file. If it contains several documents, `number` selects one, counted from 1.
 /// Returns `None` if the file contains no properties.
-pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Document>, FormatError> {
+pub(super) fn read(
+    text: &str,
+    number: Option<NonZeroUsize>,
+    spelling: Spelling,
+) -> Result<Option<Document>, FormatError> {
     // Spring Boot splits a file at `#---` into documents for different profiles, but other programs read that
     // line as a comment. So split only if the user selects a document, or the file uses Spring's profiles.
     let has_documents =
@@ -23,7 +28,9 @@ pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Do
         let (number, _) = content.iter().find(|(_, line)| property(line).is_some())?;
         Some(FilePart { line: number + 1, content })
     });
-    select_document(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
+    select_document(parts.collect(), number)?
+        .map(|lines| document(lines.iter().copied(), spelling))
+        .transpose()
 }
 
 /// Returns a line without its indentation. `None` for a comment or an empty line.
@@ -34,7 +41,10 @@ fn property(line: &str) -> Option<&str> {
 }
 
 /// Parses the lines of one document. Each line comes with its zero-based line number, for error messages.
-fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Document, FormatError> {
+fn document<'a>(
+    mut lines: impl Iterator<Item = (usize, &'a str)>,
+    spelling: Spelling,
+) -> Result<Document, FormatError> {
     let mut children = Children::new();
     while let Some((number, line)) = lines.next() {
         let Some(mut line) = property(line).map(str::to_owned) else { continue };
@@ -54,6 +64,7 @@ fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Doc
         }
         let name = unescaped(name).map_err(failed)?;
         let value = unescaped(value).map_err(failed)?;
+        let name = spelling.stored_path(&name, Shape::Text(value.as_bytes())).into_owned();
         add(&mut children, name, Document::text(value))?;
     }
     Ok(Document::Directory(children))
@@ -156,7 +167,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Option<Document>, FormatError> {
-        super::read(text, None)
+        super::read(text, None, Spelling::Decoded)
     }
 
     #[test]
@@ -195,7 +206,9 @@ mod tests {
     #[test]
     fn a_number_chooses_among_documents() {
         let text = "# a\n#---\na=1\n!---\nspring.config.activate.on-profile=prod\na=2\n#---\nb=\\u\n";
-        let chosen = |number| super::read(text, NonZeroUsize::new(number)).map_err(|error| error.at("/"));
+        let chosen = |number| {
+            super::read(text, NonZeroUsize::new(number), Spelling::Decoded).map_err(|error| error.at("/"))
+        };
         assert_eq!(chosen(1), Ok(read("a=1").unwrap()));
         assert_eq!(chosen(2), Ok(read("a=2\nspring.config.activate.on-profile=prod").unwrap()));
         assert!(chosen(3).unwrap_err().starts_with("line 8: "));

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use serde_json::value::RawValue;
 
 use super::json::Fields;
-use super::metadata;
+use super::metadata::{self, Metadata};
+use super::names::{Shape, Spelling};
 use crate::cli::args::TextFormat;
 use crate::typed::convert::names;
 
@@ -21,8 +22,15 @@ const COMMENT: &str = "# spinney secret: ";
 /// The white space before a secret in JSON. A tab alone would not do, because some tools write one before every value.
 const JSON_MARK: &str = " \t ";
 
-/// Returns the exported `text` with marks for the values at `paths`. `has_entries` stands for `--entries`.
-pub(crate) fn mark(text: String, format: TextFormat, has_entries: bool, paths: &BTreeSet<String>) -> String {
+/// Returns the exported `text` with marks for the values at `paths`. `has_entries` stands for `--entries`, and
+/// `metadata` is that of the text.
+pub(crate) fn mark(
+    text: String,
+    format: TextFormat,
+    has_entries: bool,
+    metadata: Option<&Metadata>,
+    paths: &BTreeSet<String>,
+) -> String {
     if paths.is_empty() {
         return text;
     }
@@ -35,7 +43,8 @@ pub(crate) fn mark(text: String, format: TextFormat, has_entries: bool, paths: &
 
     let mut marked = String::new();
     let mut copied = 0;
-    for (_, offset) in json_values(&text, has_entries).into_iter().filter(|(path, _)| paths.contains(path)) {
+    let values = json_values(&text, has_entries, Spelling::of(metadata));
+    for (_, offset) in values.into_iter().filter(|(path, _)| paths.contains(path)) {
         marked.push_str(text[copied..offset].trim_suffix(' '));
         marked.push_str(JSON_MARK);
         copied = offset;
@@ -44,7 +53,12 @@ pub(crate) fn mark(text: String, format: TextFormat, has_entries: bool, paths: &
 }
 
 /// Returns the paths of the marked values in `text`, which the parser of its format has accepted.
-pub(super) fn read(text: &str, format: TextFormat, has_entries: bool) -> BTreeSet<String> {
+pub(super) fn read(
+    text: &str,
+    format: TextFormat,
+    has_entries: bool,
+    spelling: Spelling,
+) -> BTreeSet<String> {
     if format != TextFormat::Json {
         return text
             .lines()
@@ -56,12 +70,12 @@ pub(super) fn read(text: &str, format: TextFormat, has_entries: bool) -> BTreeSe
     }
 
     let text = super::json::strip_comments(text).unwrap_or_default();
-    let values = json_values(&text, has_entries).into_iter();
+    let values = json_values(&text, has_entries, spelling).into_iter();
     values.filter(|(_, offset)| text[..*offset].ends_with(JSON_MARK)).map(|(path, _)| path).collect()
 }
 
 /// Returns the path and the byte offset of each value in `text` that becomes a key, in the order of the text.
-fn json_values(text: &str, has_entries: bool) -> Vec<(String, usize)> {
+fn json_values(text: &str, has_entries: bool, spelling: Spelling) -> Vec<(String, usize)> {
     let mut values = Vec::new();
     let mut stack = vec![(String::new(), text.trim())];
     while let Some((path, json)) = stack.pop() {
@@ -79,8 +93,15 @@ fn json_values(text: &str, has_entries: bool) -> Vec<(String, usize)> {
         };
 
         for (name, child) in children.into_iter().rev() {
-            let name = if has_entries { names::encode(&name).into_owned() } else { name };
-            stack.push((if path.is_empty() { name } else { format!("{path}/{name}") }, child.get()));
+            // The store's own keys hold no secrets, so the shape does not matter.
+            let child_path = if has_entries {
+                names::encode(&name).into_owned()
+            } else if path.is_empty() {
+                spelling.stored_path(&name, Shape::Other).trim_prefix('/').to_owned()
+            } else {
+                format!("{path}/{}", spelling.stored_name(&name, Shape::Other))
+            };
+            stack.push((child_path, child.get()));
         }
     }
     values
@@ -88,22 +109,22 @@ fn json_values(text: &str, has_entries: bool) -> Vec<(String, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Metadata, Selection, read_selected, write};
+    use super::super::{Selection, read_selected, write};
     use super::*;
 
     #[test]
     fn marks_survive_each_format_and_change_no_value() {
         let parse = |text: &str, format| read_selected(text, format, "/", Selection::default()).unwrap();
-        let json = r#"{"a": "1", "db": {"pass word": "x \t y", "keys": ["k", "l"]}}"#;
+        let json = r#"{"a": "1", "db": {"pass word": "x \t y", "keys": ["k", "l"], "a/b": "m"}, "/_h": "n"}"#;
         let document = parse(json, TextFormat::Json).document.unwrap();
-        let paths = BTreeSet::from(["db/keys/1", "db/pass word"].map(str::to_owned));
+        let paths = BTreeSet::from(["db/keys/1", "db/pass word", "db/a%2Fb", "_h"].map(str::to_owned));
         let all = Metadata { index: Some(7), ..Metadata::default() };
 
         for format in [TextFormat::Json, TextFormat::Toml, TextFormat::Yaml] {
             for metadata in [None, Some(all.clone())] {
                 let plain = write(&document, metadata.as_ref(), format, true).unwrap();
                 assert_eq!(parse(&plain, format).secrets, BTreeSet::new());
-                let read = parse(&mark(plain, format, false, &paths), format);
+                let read = parse(&mark(plain, format, false, metadata.as_ref(), &paths), format);
                 assert_eq!(
                     (read.document.as_ref(), read.metadata, &read.secrets),
                     (Some(&document), metadata, &paths)

@@ -8,10 +8,10 @@ use super::OrderedDocument;
 use super::entries::JsonValue;
 use super::nested::{Converter, ParsedNode};
 use crate::base::model::key::KEY_PARTS_MAX;
-use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, level_of};
 
 pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
-    parse_file(text)?.map(|parsed| converter.document(parsed)).transpose()
+    parse_file(text)?.map(|parsed| converter.file(parsed)).transpose()
 }
 
 /// Returns `None` if the file contains only comments.
@@ -46,7 +46,7 @@ fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<ParsedNode,
     let mut children = Vec::new();
     for (name, field) in table {
         let name = name.into_inner().into_owned();
-        let child = node(text, field, level + levels(&name)).map_err(|error| error.below(&name))?;
+        let child = node(text, field, level_of(&name, level)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
     Ok(ParsedNode::Map(children))

@@ -47,6 +47,8 @@ pub(crate) struct ImportRules {
     /// The keys that the file writes as lists. Their items are pruned even without `prune`, because an item would
     /// otherwise inherit the fields of the stored item at its position.
     pub(crate) lists: BTreeSet<String>,
+    /// The keys that the file sets to `null`. They are removed even without `prune`, and even if they have a TTL.
+    pub(crate) nulls: BTreeSet<String>,
     /// The remaining TTLs recorded in a backup, a dump of etcd's v2 API, or a file written by `export --all`.
     /// This is `None` for ordinary files, which say nothing about TTLs, and may contain U+FFFD in place of
     /// bytes that are not UTF-8.
@@ -68,7 +70,7 @@ pub(crate) struct ImportRules {
 impl ImportRules {
     /// Returns whether the stored `key` is removed if the file lacks it.
     fn prunes(&self, key: &str) -> bool {
-        if self.prune {
+        if self.prune || self.is_null(key) {
             return true;
         }
 
@@ -81,6 +83,18 @@ impl ImportRules {
             rest = parent;
         }
         false
+    }
+
+    /// Returns whether the file sets `key`, or a directory above it, to `null`.
+    fn is_null(&self, key: &str) -> bool {
+        let ancestors = key.match_indices('/').map(|(slash, _)| &key[..slash]);
+        ancestors.chain([key]).any(|key| self.nulls.contains(key))
+    }
+
+    /// Returns whether the file sets a key below the directory `key` to `null`.
+    fn has_null_below(&self, key: &str) -> bool {
+        let directory = below(key, "");
+        self.nulls.range(directory.clone()..).next().is_some_and(|null| null.starts_with(&directory))
     }
 }
 
@@ -104,10 +118,12 @@ pub(crate) struct ImportPlan {
     pub(crate) leased: Vec<String>,
     /// The stored queues that differ from the file, but are left alone.
     pub(crate) kept_queues: Vec<String>,
-    /// The keys in `leased` for which an ordinary file has a value.
+    /// The keys in `leased` for which an ordinary file has a value or `null`.
     unwritten: Vec<String>,
     /// Keys that are not written as JSON values, although their directory seems to be a table of such values.
     not_json: Vec<String>,
+    /// The directory into which the file is imported.
+    root: String,
     rules: ImportRules,
 }
 
@@ -193,7 +209,7 @@ impl ImportPlan {
         wanted: &Document,
         rules: ImportRules,
     ) -> Result<Self, String> {
-        let mut plan = Self { rules, ..Self::default() };
+        let mut plan = Self { root: key.to_owned(), rules, ..Self::default() };
         plan.compare(key, stored, wanted)?;
         Ok(plan)
     }
@@ -319,7 +335,9 @@ impl ImportPlan {
                     if node.is_key_lossy {
                         lossy.insert(name);
                         self.remove_or_keep(node);
-                    } else if children.contains_key(name) || self.stays_with_directory(name) {
+                    } else if children.contains_key(name)
+                        || self.stays_with_directory(name) && !self.rules.nulls.contains(&node.key)
+                    {
                         existing.insert(name, node);
                     } else {
                         self.remove_or_keep(node);
@@ -354,11 +372,30 @@ impl ImportPlan {
             self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
 
-        if self.rules.lists.contains(key) && self.rules.ttls.is_none() {
-            let is_changed = self.steps.len() > earlier_steps;
-            self.mark_whole_list(key, children, existing.get(BINDING_NAME).copied(), is_changed);
+        if self.rules.ttls.is_none() && !children.contains_key(BINDING_NAME) {
+            let binding = existing.get(BINDING_NAME).copied();
+            if self.rules.lists.contains(key) {
+                let is_changed = self.steps.len() > earlier_steps;
+                self.mark_whole_list(key, children, binding, is_changed);
+            } else if let (Some(stored), Some(binding)) = (stored, binding) {
+                self.unmark_empty_list(stored, children, binding);
+            }
         }
         Ok(())
+    }
+
+    /// Removes the mark of a list from the `stored` directory, if that would otherwise stay or become an empty list
+    /// although the file has a map with these `children`.
+    fn unmark_empty_list(&mut self, stored: &StoredNode, children: &Children, binding: &StoredNode) {
+        let was_empty = stored.children().len() == 1;
+        let has_items = children.keys().any(|name| name.parse::<u64>().is_ok());
+        let becomes_map =
+            if was_empty { !has_items } else { children.is_empty() && self.rules.prunes(&stored.key) };
+
+        // In most formats, the top level cannot be a list.
+        if becomes_map && stored.key != self.root && binding.value() == WHOLE_LIST.as_bytes() {
+            self.remove_value(binding);
+        }
     }
 
     /// Returns whether the absence of `name` from the file means nothing, as long as the file has its directory. A full
@@ -403,7 +440,7 @@ impl ImportPlan {
         let is_lossy_copy = || {
             self.rules.ttls.is_none()
                 && !node.is_text()
-                && String::from_utf8_lossy(value).contains('\u{fffd}')
+                && str::from_utf8(value).is_ok_and(|text| text.contains('\u{fffd}'))
         };
         let value_differs = node.value() != value && !is_lossy_copy();
         if value_differs || self.ttl_differs(key, node) {
@@ -448,19 +485,43 @@ impl ImportPlan {
     /// rules allow, and records the keys that stay. Returns true if the whole node is removed. A directory
     /// stays if any key below it does.
     fn remove_or_keep(&mut self, node: &StoredNode) -> bool {
-        if !self.rules.prunes(&node.key) || node.ttl.is_some() && !self.rules.copies_store {
+        let is_null = self.rules.is_null(&node.key);
+        let is_spared =
+            !self.rules.prunes(&node.key) || node.ttl.is_some() && !self.rules.copies_store && !is_null;
+        let is_kept_hidden =
+            is_hidden(name(&node.key)) && !self.rules.prunes_hidden && !self.rules.nulls.contains(&node.key);
+
+        // A path such as `db/token` can be null in a file that lacks `db`.
+        if (is_spared || is_kept_hidden) && node.is_dir() && !is_null && self.rules.has_null_below(&node.key)
+        {
+            let is_named = |child: &&StoredNode| {
+                !(node.is_queue() && queues::is_part(name(&child.key)))
+                    && (self.rules.nulls.contains(&child.key) || self.rules.has_null_below(&child.key))
+            };
+            let (named, others): (Vec<_>, Vec<_>) = node.children().iter().partition(is_named);
+            self.kept.extend(others.into_iter().map(|child| child.key.clone()));
+            for child in named {
+                self.remove_or_keep(child);
+            }
+            return false;
+        }
+
+        if is_spared {
             self.kept.push(node.key.clone());
             return false;
         }
-        if is_hidden(name(&node.key)) && !self.rules.prunes_hidden {
+        if is_kept_hidden {
             self.kept_hidden.push(node.key.clone());
             return false;
         }
         if node.is_kept_alive() {
             self.leased.push(node.key.clone());
+            if is_null {
+                self.unwritten.push(node.key.clone());
+            }
             return false;
         }
-        if !node.is_text() {
+        if node.is_key_lossy || !node.is_text() && !is_null {
             self.kept_bytes.push(node.key.clone());
             return false;
         }
@@ -655,7 +716,7 @@ impl ImportPlan {
             writeln!(
                 out,
                 "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _; \
-             settings ignore them, so write %5F for the _ of a setting"
+             settings ignore them, so write %5F for the _ in a path"
             )?;
         }
         for key in &self.kept_bytes {

@@ -24,6 +24,7 @@ impl ImportPlan {
         let empty = Children::new();
         let part = |name| match children.get(name) {
             None => Ok(&empty),
+            Some(part) if part.is_empty_list() => Ok(&empty),
             Some(Document::Directory(part)) => Ok(part),
             Some(Document::Value(_)) => {
                 Err(format!("{shown} is a queue, but its key {name} is a value in the file"))

@@ -8,8 +8,8 @@
 //!   text ─► events ─► events of one document ─► YamlNode (aliases and merges resolved) ─► ParsedNode ─► Document
 //! ```
 //!
-//! Names are kept exactly as they appear in the file, because a merge compares whole names. A name with
-//! slashes is split into a path only after all merges.
+//! Names are kept exactly as they appear in the file, because a merge compares whole names. They become
+//! the names of keys only after all merges.
 
 mod indentation;
 mod writer;
@@ -27,7 +27,7 @@ use saphyr_parser::{Event, ParseOptions, Parser, ScalarStyle, Tag};
 use super::nested::{Converter, ParsedNode};
 use super::{FilePart, select_document};
 use crate::base::model::key::KEY_PARTS_MAX;
-use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, level_of};
 
 pub(super) use writer::{write, write_json};
 
@@ -53,7 +53,7 @@ pub(super) fn read(
     number: Option<NonZeroUsize>,
     converter: &mut Converter,
 ) -> Result<Option<Document>, FormatError> {
-    parse_file(text, number)?.map(|parsed| converter.document(parsed)).transpose()
+    parse_file(text, number)?.map(|parsed| converter.file(parsed)).transpose()
 }
 
 /// Like [`read`], but does not convert the values into keys.
@@ -454,7 +454,7 @@ impl YamlNode {
     fn parsed(&self, level: usize) -> Result<ParsedNode, FormatError> {
         check_level(level)?;
         let child =
-            |name: &str, node: &Self| node.parsed(level + levels(name)).map_err(|error| error.below(name));
+            |name: &str, node: &Self| node.parsed(level_of(name, level)).map_err(|error| error.below(name));
         match self {
             Self::Value(value) => Ok(ParsedNode::Text(value.to_vec())),
             Self::Unquoted(text) if is_null(text) => Ok(ParsedNode::Null),

@@ -13,6 +13,7 @@ const INLINE_NAME_BYTES_MAX: usize = 1_000;
 pub(in crate::cli::transfer::formats) fn write(document: &Document, lists: bool) -> String {
     let mut text = String::new();
     match document {
+        _ if lists && document.is_empty_list() => text.push_str("[]\n"),
         Document::Directory(children) if !children.is_empty() => block(&mut text, document, lists, 0),
         _ => inline(&mut text, document),
     }
@@ -56,6 +57,9 @@ fn field_name(text: &mut String, name: &str, level: usize) {
 /// Appends the value that follows `name:` or the dash of a list item. A directory with children starts on a
 /// new line.
 fn child(text: &mut String, document: &Document, lists: bool, level: usize) {
+    if lists && document.is_empty_list() {
+        return text.push_str(" []\n");
+    }
     if let Document::Directory(children) = document
         && !children.is_empty()
     {

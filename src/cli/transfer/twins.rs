@@ -1,0 +1,91 @@
+//! Matches the names in a file with stored keys that spell them differently.
+//!
+//! An import encodes `50%` as `50%25`, and `_x` as `%5Fx`. But any client can write the keys `50%` and `_x`, which are
+//! *twins* of the encoded names. Settings read `50%` and `50%25` as one name, so the import must not add the second to
+//! the first. They do not read the hidden key `_x`, so the user may mean either that key or a new one.
+
+use std::collections::BTreeSet;
+
+use super::document::{Document, below, name};
+use super::stored::StoredNode;
+use crate::cli::bookkeeping::{is_hidden, is_settings_record};
+use crate::cli::terminal;
+use crate::state::tree::v3::ESCAPE;
+use crate::typed::convert::names::{encode, normalize};
+
+/// What a name such as `_x` means if the store has a hidden key of that name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HiddenTwin {
+    /// The name is ambiguous.
+    Refuse,
+    /// It means the hidden key. This suits variables, because `spinney run` passes either key under the same name.
+    Follow,
+    /// It means a new key, because the import removes the hidden one.
+    Replace,
+}
+
+/// The sets of keys that describe a file, and so are renamed together with its names.
+pub(crate) struct FileKeys<'a> {
+    pub(crate) nulls: &'a mut BTreeSet<String>,
+    pub(crate) lists: &'a mut BTreeSet<String>,
+    pub(crate) secrets: &'a mut BTreeSet<String>,
+}
+
+/// Gives each name in `wanted` the spelling of its twin in `current`, unless the store also has the encoded name.
+pub(crate) fn follow(
+    wanted: &mut Document,
+    current: &StoredNode,
+    hidden: HiddenTwin,
+    keys: &mut FileKeys<'_>,
+) -> Result<(), String> {
+    let Document::Directory(children) = wanted else { return Ok(()) };
+    let stored_names = BTreeSet::from_iter(current.children().iter().map(|node| name(&node.key)));
+
+    for node in current.children().iter().filter(|node| !node.is_key_lossy) {
+        let stored = name(&node.key);
+        let encoded = if is_hidden(stored) { encode(stored) } else { normalize(stored) };
+        let may_be_twin = !stored_names.contains(&*encoded)
+            && !children.contains_key(stored)
+            && !is_settings_record(stored)
+            && !stored.starts_with(ESCAPE);
+        if may_be_twin {
+            let encoded_key = format!("{}{encoded}", node.key.trim_suffix(stored));
+            let is_in_file = children.contains_key(&*encoded) || keys.nulls.contains(&encoded_key);
+            let action = if is_hidden(stored) { hidden } else { HiddenTwin::Follow };
+            match action {
+                HiddenTwin::Refuse if is_in_file => return Err(ambiguous(&node.key)),
+                HiddenTwin::Follow if is_in_file => {
+                    if let Some(child) = children.remove(&*encoded) {
+                        children.insert(stored.to_owned(), child);
+                    }
+                    keys.rename(&encoded_key, &node.key);
+                }
+                _ => {}
+            }
+        }
+
+        if let Some(child) = children.get_mut(stored) {
+            follow(child, node, hidden, keys)?;
+        }
+    }
+    Ok(())
+}
+
+fn ambiguous(key: &str) -> String {
+    let key = terminal::name(key);
+    format!(
+        "{key} exists, but is hidden, so settings do not read it; remove it with `spinney rm` to store this name as a \
+         setting, or name the hidden key by its path at the top level of the file, such as /_name or db/_name"
+    )
+}
+
+impl FileKeys<'_> {
+    /// Moves the keys at and below `from` to `to`.
+    fn rename(&mut self, from: &str, to: &str) {
+        let directory = below(from, "");
+        for keys in [&mut *self.nulls, &mut *self.lists, &mut *self.secrets] {
+            let moved = Vec::from_iter(keys.extract_if(.., |key| key == from || key.starts_with(&directory)));
+            keys.extend(moved.iter().map(|key| format!("{to}{}", &key[from.len()..])));
+        }
+    }
+}
