@@ -146,6 +146,16 @@ fn the_name_of_a_stored_hidden_key_is_ambiguous() {
 }
 
 #[test]
+fn the_encoded_name_of_a_stored_key_is_not_encoded_again() {
+    let site = Site::with(&[("/app/m/a%2Fb", "1")]);
+    let (code, _, err) = site.run("import --yes --prune /app -", r#"{"m": {"a%2Fb": 2}}"#);
+    assert!(code == 1 && err.contains("would be encoded again; write it as a/b"), "{err}");
+    site.import("m: {a/b: 2, a%2Fb: 3, //: 4}\n");
+    assert_eq!(site.keys("/app"), ["m/%2F%2F=4", "m/a%252Fb=3", "m/a%2Fb=2"]);
+    assert!(site.good("export --format yaml /app", "").starts_with("m:\n  \"//\": \"4\"\n"));
+}
+
+#[test]
 fn null_removes_its_key_and_no_other() {
     let keys = ["token", "token2", "db/user", "db/word", "tls/a/b", "m/a%2Fb", "m/c", "_h", "_d/a", "_d/b"];
     let site = Site::with(&[]);

@@ -3,6 +3,9 @@
 //! An import encodes `50%` as `50%25`, and `_x` as `%5Fx`. But any client can write the keys `50%` and `_x`, which are
 //! *twins* of the encoded names. Settings read `50%` and `50%25` as one name, so the import must not add the second to
 //! the first. They do not read the hidden key `_x`, so the user may mean either that key or a new one.
+//!
+//! A name such as `a%2Fb` is ambiguous, too, if the store has a key of that very name. The user has probably copied it
+//! from a listing, but the import would encode it again.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +14,7 @@ use super::stored::StoredNode;
 use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::terminal;
 use crate::state::tree::v3::ESCAPE;
-use crate::typed::convert::names::{encode, normalize};
+use crate::typed::convert::names::{decode, encode, normalize};
 
 /// What a name such as `_x` means if the store has a hidden key of that name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +46,23 @@ pub(crate) fn follow(
 
     for node in current.children().iter().filter(|node| !node.is_key_lossy) {
         let stored = name(&node.key);
+        let key_of = |sibling: &str| format!("{}{sibling}", node.key.trim_suffix(stored));
+
+        if !children.contains_key(stored) && has_escape(stored) {
+            let twice = encode(stored);
+            let is_in_file = children.contains_key(&*twice) || keys.nulls.contains(&key_of(&twice));
+            if is_in_file && !stored_names.contains(&*twice) {
+                return Err(encoded_twice(&node.key));
+            }
+        }
+
         let encoded = if is_hidden(stored) { encode(stored) } else { normalize(stored) };
         let may_be_twin = !stored_names.contains(&*encoded)
             && !children.contains_key(stored)
             && !is_settings_record(stored)
             && !stored.starts_with(ESCAPE);
         if may_be_twin {
-            let encoded_key = format!("{}{encoded}", node.key.trim_suffix(stored));
+            let encoded_key = key_of(&encoded);
             let is_in_file = children.contains_key(&*encoded) || keys.nulls.contains(&encoded_key);
             let action = if is_hidden(stored) { hidden } else { HiddenTwin::Follow };
             match action {
@@ -69,6 +82,20 @@ pub(crate) fn follow(
         }
     }
     Ok(())
+}
+
+fn has_escape(name: &str) -> bool {
+    let decoded = decode(name);
+    !name.starts_with('_') && !decoded.is_empty() && decoded != name
+}
+
+fn encoded_twice(key: &str) -> String {
+    let decoded = decode(name(key));
+    let [key, decoded] = [key, &decoded].map(terminal::name);
+    format!(
+        "the file has the encoded name of {key}, which would be encoded again; write it as {decoded}, as `spinney export` \
+         does, or remove that key first if you mean the character %"
+    )
 }
 
 fn ambiguous(key: &str) -> String {

@@ -219,7 +219,7 @@ pub(crate) fn write(
     lists: bool,
 ) -> Result<String, FormatError> {
     let spelling = Spelling::of(metadata);
-    let in_file = || spelling.for_file(document);
+    let in_file = || spelling.for_file(document, format);
     let (comments, text) = match (format, document) {
         (TextFormat::Json, _) => return json::write(&in_file(), metadata, lists),
         (TextFormat::Toml, _) => (String::new(), toml::write(&in_file(), lists)?),

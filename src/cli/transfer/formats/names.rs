@@ -18,6 +18,7 @@ use std::borrow::Cow;
 
 use super::metadata::{self, Metadata};
 use crate::base::model::key::{BINDING_NAME, SECRET_MARKS_NAME};
+use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document, check_name};
 use crate::cli::transfer::queues;
 use crate::state::tree::v3::{ESCAPE, OWN_VALUE};
@@ -63,12 +64,12 @@ impl Spelling {
     }
 
     /// Returns `document` with the names that a file must have to be read as `document`.
-    pub(super) fn for_file(self, document: &Document) -> Cow<'_, Document> {
+    pub(super) fn for_file(self, document: &Document, format: TextFormat) -> Cow<'_, Document> {
         let (Self::Decoded, Document::Directory(children)) = (self, document) else {
             return Cow::Borrowed(document);
         };
         let mut paths = Children::new();
-        let mut top = decode_children(children, &mut Vec::new(), &mut paths);
+        let mut top = decode_children(children, format, &mut Vec::new(), &mut paths);
         top.append(&mut paths);
         Cow::Owned(Document::Directory(top))
     }
@@ -90,20 +91,26 @@ impl<'a> Shape<'a> {
 }
 
 /// Decodes the names in the directory at `path`. Moves each key that its decoded name would not bring back to `paths`.
-fn decode_children<'a>(children: &'a Children, path: &mut Vec<&'a str>, paths: &mut Children) -> Children {
+fn decode_children<'a>(
+    children: &'a Children,
+    format: TextFormat,
+    path: &mut Vec<&'a str>,
+    paths: &mut Children,
+) -> Children {
     let mut decoded = Children::new();
     for (name, child) in children {
         let is_top = path.is_empty();
         path.push(name);
         let child = match child {
-            Document::Directory(below) => Document::Directory(decode_children(below, path, paths)),
+            Document::Directory(below) => Document::Directory(decode_children(below, format, path, paths)),
             Document::Value(_) => child.clone(),
         };
 
         let shape = Shape::of(&child);
         let in_file = if is_bookkeeping(name, shape) { Cow::Borrowed(name.as_str()) } else { decode(name) };
-        let is_path_or_comment = is_top && in_file.contains('/') || in_file == metadata::FIELD;
-        if !is_path_or_comment && Spelling::Decoded.stored_name(&in_file, shape) == *name {
+        let is_path = is_top && in_file.contains('/');
+        let is_comment = format == TextFormat::Json && in_file == metadata::FIELD;
+        if !is_path && !is_comment && Spelling::Decoded.stored_name(&in_file, shape) == *name {
             decoded.insert(in_file.into_owned(), child);
         } else if is_top {
             paths.insert(format!("/{name}"), child);
@@ -125,7 +132,8 @@ fn is_bookkeeping(name: &str, shape: Shape<'_>) -> bool {
         (SECRET_MARKS_NAME, Shape::EmptyValues) | (OWN_VALUE, _) => true,
         (queues::MARK_NAME, Shape::Text(text)) => text == queues::MARK_VALUE.as_bytes(),
         _ => name.strip_prefix(ESCAPE).is_some_and(|digits| {
-            digits.len() % 2 == 0 && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+            digits.len().is_multiple_of(2)
+                && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
         }),
     }
 }
