@@ -154,10 +154,18 @@ impl ClientError {
             }
             Self::Refused(refusal) => refusal.code == 300,
             Self::Deadline | Self::HeaderTimeout { .. } => true,
-            // A full store refuses a write with the same status and code as a timeout, so only its reason differs.
-            Self::Server { why: Some(why), .. } if why.starts_with("no space: ") => false,
-            Self::Server { .. } => !self.is_unexecuted(),
+            Self::Server { .. } => self.lack_of_space().is_none() && !self.is_unexecuted(),
             _ => false,
+        }
+    }
+
+    /// Returns the server's reason if it has refused a write for lack of space, and so has certainly not applied it. etcd's
+    /// code for this also stands for writes with an unknown outcome, so only the message tells them apart.
+    pub(crate) fn lack_of_space(&self) -> Option<&str> {
+        match self {
+            Self::Server { why: Some(why), .. } if why.starts_with("no space: ") => Some(why),
+            Self::Cluster(errors) if !self.is_unconfirmed() => errors.iter().find_map(Self::lack_of_space),
+            _ => None,
         }
     }
 

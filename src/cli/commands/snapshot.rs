@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::export::{normalize_key, reject_empty_key};
-use super::import::{ImportSource, import_source, inside_queue};
+use super::import::{ImportSource, for_dry_run, import_source, inside_queue};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::lineage::{Lineage, Relation};
 use crate::base::node::{Children as Nodes, Node};
@@ -215,6 +215,7 @@ fn restore(context: &CommandContext, restore: &SnapshotRestore) -> Result<(), Co
         (None, Some(key)) => {
             reject_empty_key(key)?;
             restore_to_server(context, file, &normalize_key(key)?, mode)
+                .map_err(|failure| for_dry_run(failure, mode))
         }
         (None, None) => Err(CommandFailure::plain(
             "--data-dir or --prefix is missing: use --data-dir for a new data directory, or --prefix to restore one directory \

@@ -16,7 +16,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::cli::terminal;
 use crate::settings::variable_key;
-use crate::typed::convert::names::decode as decode_name;
+use crate::typed::convert::names::{decode as decode_name, variable_part};
 
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
@@ -145,21 +145,7 @@ pub(crate) fn name_of(key: &Key, directory: &Key, prefix: &str) -> String {
 
 /// Returns the names from `directory` down to `key`, as a variable spells them.
 fn variable_parts(key: &Key, directory: &Key) -> Vec<String> {
-    key.parts().skip(directory.parts().count()).map(|name| variable_part(&decode_name(name))).collect()
-}
-
-/// Spells `name` in upper case, with `_` for punctuation. Adjacent punctuation, as in `hosts[0].port`, gives only one
-/// `_`, because two would separate levels.
-fn variable_part(name: &str) -> String {
-    let mut part = String::new();
-    for character in name.chars() {
-        if character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii() {
-            part.push(character.to_ascii_uppercase());
-        } else if !part.ends_with('_') {
-            part.push('_');
-        }
-    }
-    part
+    key.parts().skip(directory.parts().count()).map(variable_part).collect()
 }
 
 fn refusal(file: &Node, variable: &str, problem: &str) -> String {

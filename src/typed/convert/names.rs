@@ -74,6 +74,21 @@ pub(crate) fn leading_escape(text: &[u8]) -> Option<u8> {
     u8::try_from(high? * 16 + low?).ok()
 }
 
+/// Converts one stored name of a key's path into its spelling in a variable: `log-level` becomes `LOG_LEVEL`. Adjacent
+/// punctuation gives only one `_`, because two would separate levels.
+#[cfg(feature = "client")]
+pub(crate) fn variable_part(name: &str) -> String {
+    let mut part = String::new();
+    for character in decode(name).chars() {
+        if character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii() {
+            part.push(character.to_ascii_uppercase());
+        } else if !part.ends_with('_') {
+            part.push('_');
+        }
+    }
+    part
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

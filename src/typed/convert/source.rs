@@ -405,10 +405,10 @@ fn has_list_names(directory: &Node) -> bool {
 }
 
 /// Returns true if `part`, a segment of an environment variable's name, matches the key name `name`. The comparison
-/// ignores ASCII case, and how words are separated: `log_level` matches `log-level`, `logLevel` and `LOG_LEVEL`.
+/// ignores ASCII case, and how words are separated: `log_level` matches `log-level`, `log.level`, `logLevel` and `LOG_LEVEL`.
 pub(crate) fn is_variable_for(part: &str, name: &str) -> bool {
     let (longer, shorter) = if part.len() < name.len() { (name, part) } else { (part, name) };
-    let plain = |byte: u8| if byte == b'-' { b'_' } else { byte.to_ascii_lowercase() };
+    let plain = |byte: u8| if matches!(byte, b'-' | b'.') { b'_' } else { byte.to_ascii_lowercase() };
 
     let mut longer = longer.bytes().map(plain).peekable();
     let mut previous = b'_';

@@ -375,7 +375,7 @@ fn classify_response(status: u16, refusal: Option<ErrorBody>, steps: &[ImportSte
 
 /// Classifies the error of a request that tried to apply `steps`.
 fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
-    if let Some(reason) = lack_of_space(error) {
+    if let Some(reason) = error.lack_of_space() {
         return ApplyError::NoSpace(CommandFailure::with_code(reason, exit::SERVER_ERROR));
     }
     match error {
@@ -397,19 +397,6 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
             ApplyError::Conflict(CommandFailure::server(error))
         }
         _ => ApplyError::Failed(timeout_hint(error)),
-    }
-}
-
-/// Returns the server's reason if it has refused a write for lack of space, and so has certainly not applied it. etcd's
-/// code for this also stands for writes with an unknown outcome, so only the message tells them apart.
-fn lack_of_space(error: &ClientError) -> Option<&str> {
-    match error {
-        ClientError::Server { why: Some(why), .. } if why.starts_with("no space: ") => Some(why),
-        ClientError::Cluster(errors) => {
-            let is_refusal = |error: &ClientError| lack_of_space(error).is_some() || !error.is_unconfirmed();
-            if errors.iter().all(is_refusal) { errors.iter().find_map(lack_of_space) } else { None }
-        }
-        _ => None,
     }
 }
 

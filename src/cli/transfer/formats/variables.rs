@@ -22,7 +22,7 @@ use crate::cli::transfer::document::{Children, Document, FormatError, add, name}
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::settings::variable_key;
-use crate::typed::convert::names::decode;
+use crate::typed::convert::names::{decode, variable_part};
 use crate::typed::write::BINDING_NAME;
 
 /// The start of the comment line in which `export` records the prefix of the variables, so that `import` can
@@ -139,20 +139,6 @@ impl ExportedVariables {
         self.values.insert(variable, Document::text(text_of(value)?));
         Ok(())
     }
-}
-
-/// Converts one stored name of a key's path into its spelling in a variable: `log-level` becomes `LOG_LEVEL`. Adjacent
-/// punctuation gives only one `_`, because two would separate levels.
-fn variable_part(name: &str) -> String {
-    let mut part = String::new();
-    for character in decode(name).chars() {
-        if character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii() {
-            part.push(character.to_ascii_uppercase());
-        } else if !part.ends_with('_') {
-            part.push('_');
-        }
-    }
-    part
 }
 
 /// Derives a prefix for variables from the name of the directory `key`, such as `MY_APP` for `/my-app`.
