@@ -62,7 +62,6 @@ fn load(port: Option<u16>) -> Result<Live<Config>, spinney::Error> {
         .override_value("net/port", port)
         .check(check)
         .guard()
-        .keep_open()
         .start()
         .wait()
 }

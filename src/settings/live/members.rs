@@ -1,21 +1,19 @@
 //! Lets an application see which edits the other replicas have applied ([`Live::members`]), and wait until
 //! all have applied a given edit ([`Live::applied`]).
 
-use std::sync::Arc;
-
-use super::handle::Live;
-use super::shared::SharedSettings;
+use super::handle::{Live, OpenSettings};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::reports::members::{self, Applied};
-use crate::store::{Waiter, WeakStore};
+use crate::store::{Store, Waiter};
 #[cfg(feature = "connect")]
 use {
+    super::shared::SharedSettings,
     crate::base::model::settings_problem::Problem,
     crate::engine::MirrorEngine,
     crate::engine::mirror::protocol::{MemberSettingsState, ReportedSettings},
-    crate::store::Store,
+    std::sync::Arc,
 };
 
 impl<T: Send + Sync + 'static> Live<T> {
@@ -26,7 +24,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] if the store is closed. On a mirror, [`Error::Unavailable`] if no member responds.
+    /// On a mirror, [`Error::Closed`] if the store is closed, and [`Error::Unavailable`] if no member responds.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -43,7 +41,7 @@ impl<T: Send + Sync + 'static> Live<T> {
 
     /// Like [`Live::members`], but can be awaited.
     pub fn members_async(&self) -> Waiter<Vec<Applied>> {
-        fetch_members(self.shared.store.clone(), self.shared.dir.clone())
+        fetch_members(self.open.store.clone(), self.open.shared.dir.clone())
     }
 
     /// Waits until all reachable members that follow the settings have applied the change at `index`.
@@ -68,29 +66,27 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// [`Error::Refused`] as soon as a member refuses the change. The error contains the member's name and
     /// its reason.
     pub fn applied(&self, index: Index) -> Waiter<()> {
-        self.shared.applied(index)
+        self.open.clone().applied(index)
     }
 }
 
-impl SharedSettings {
-    fn applied(self: &Arc<Self>, index: Index) -> Waiter<()> {
-        let shared = Arc::clone(self);
+impl OpenSettings {
+    fn applied(self, index: Index) -> Waiter<()> {
         Waiter::new(async move {
-            let store = shared.store.upgrade().ok_or(Error::Closed)?;
+            let (shared, store) = self.parts();
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
-                return applied_on_mirror(&store, mirror, &shared, index).await;
+                return applied_on_mirror(store, mirror, shared, index).await;
             }
-            members::applied(store, shared.dir.clone(), index).await
+            members::applied(store.clone(), shared.dir.clone(), index).await
         })
     }
 }
 
 /// Implements [`Live::members_async`]. A mirror sends a request to its member, because it does not receive
 /// the reports of other replicas.
-fn fetch_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
+fn fetch_members(store: Store, dir: Key) -> Waiter<Vec<Applied>> {
     Waiter::new(async move {
-        let store = store.upgrade().ok_or(Error::Closed)?;
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
             let states = mirror.member_states(dir).await?;

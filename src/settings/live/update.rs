@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::handle::Live;
+use super::handle::{Live, OpenSettings};
 use super::shared::SharedSettings;
 use super::warnings::without_secret_names;
 use crate::base::model::ids::Index;
@@ -73,11 +73,16 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// their numbers, unless the set is inside a list or has a fixed hasher. Each edited field that is stored under a
     /// serde `alias` costs up to three more reads of the whole value.
     ///
-    /// # Lists and sets
+    /// # Lists, sets and maps
     ///
     /// Unknown keys, TTLs and fields with `skip_serializing` stay with their item. An update sees the items only through
-    /// `Serialize`, where a replaced item looks like a renamed one. If that leaves the owner of such a value unclear, the
-    /// update is refused: remove and add items in separate updates, or keep them in a [table](Store::table) or a map.
+    /// `Serialize`, where a replaced item looks like a renamed one, and exchanged fields look like exchanged items. If
+    /// that leaves the owner of such a value unclear, the update is refused. Make one change in each update then.
+    ///
+    /// An item with an unknown key or a TTL can change in any one field, except in the field that names it: its `name`
+    /// or `id`, or else an address such as `url` or `host`. In a map or a struct, these keys stay under the entry's name,
+    /// so the entry can neither get the value of another entry nor pass its value on. A new variant of a tagged enum
+    /// drops the unknown keys of the old variant.
     ///
     /// If stored items differ only in values that the type writes differently, such as `60s` for `1m`, editing their
     /// list costs one more read of the whole value. Editing a set costs a read for each such item.
@@ -113,7 +118,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     where
         T: Serialize + PartialEq,
     {
-        self.shared.update(Editor {
+        self.open.clone().update(Editor {
             edit: Box::new(move |value| edit(value.downcast_mut().expect(SAME_TYPE))),
             serialize: |value| ser::content_with_marked_secrets(value.downcast_ref::<T>().expect(SAME_TYPE)),
             is_equal: |left, right| {
@@ -123,11 +128,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
-impl SharedSettings {
-    fn update(self: &Arc<Self>, editor: Editor) -> Waiter<Index> {
-        let shared = Arc::clone(self);
+impl OpenSettings {
+    fn update(self, editor: Editor) -> Waiter<Index> {
         Waiter::new(async move {
-            let store = shared.store.upgrade().ok_or(Error::Closed)?;
+            let (shared, store) = self.parts();
             let deadline = store.engine().deadline();
             // Catch up with all writes that completed before this call. Otherwise, the edit could run on a
             // stale value and wrongly find nothing to change.
@@ -139,25 +143,27 @@ impl SharedSettings {
                     break;
                 }
                 let view = store.view();
-                let Some(transaction) = shared.edited(&store, &view, &editor)? else {
-                    return Ok(shared.catch_up(&store, &view));
+                let Some(transaction) = shared.edited(store, &view, &editor)? else {
+                    return Ok(shared.catch_up(store, &view));
                 };
                 match store
                     .engine()
                     .submit_with(transaction.into_command()?, deadline, SubmitMode::Awaited)
                     .await
                 {
-                    Ok(()) => return Ok(shared.apply_newest(&store)),
+                    Ok(()) => return Ok(shared.apply_newest(store)),
                     Err(Error::CompareFailed { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
 
-            shared.update_exclusively(&store, editor, deadline).await?;
-            Ok(shared.apply_newest(&store))
+            shared.update_exclusively(store, editor, deadline).await?;
+            Ok(shared.apply_newest(store))
         })
     }
+}
 
+impl SharedSettings {
     /// The fallback for an update that keeps conflicting with other writers. Runs the edit and writes the
     /// result on the guard thread, while this process's other writes to the settings directory wait. A
     /// panic in the edit is passed back to the caller.

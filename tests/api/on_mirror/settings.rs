@@ -134,7 +134,7 @@ fn reports_cause_few_writes_and_leave_no_summary_behind() {
     let writes = member.store.index().get() - before.get() - 100;
     assert!(u128::from(writes) <= 3 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
 
-    drop(stores);
+    stores.iter().for_each(Store::close);
     wait_until("nothing is left", || member.store.list("/_spinney/settings").unwrap().is_empty());
 }
 

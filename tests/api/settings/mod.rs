@@ -17,6 +17,7 @@ mod invariants;
 #[cfg(feature = "http")]
 mod keys;
 mod layers;
+mod lifetime;
 mod list_items;
 mod live;
 #[cfg(feature = "settings-file")]

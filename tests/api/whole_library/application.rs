@@ -16,7 +16,8 @@ use super::ledger::{Ledger, Numbers};
 
 pub(super) struct Application {
     pub(super) store: WeakStore,
-    pub(super) settings: Live<Numbers>,
+    /// `None` once the application has dropped its handles. Only the calls in progress then keep the store open.
+    pub(super) settings: Mutex<Option<Live<Numbers>>>,
     pub(super) ledger: Ledger,
     /// Stands for state of the application that its edits read.
     pub(super) state: Arc<Mutex<()>>,
@@ -71,7 +72,7 @@ impl Application {
 
         Arc::new(Self {
             store: store.downgrade(),
-            settings: store.settings("/app").start().wait().unwrap(),
+            settings: Mutex::new(Some(store.settings("/app").start().wait().unwrap())),
             ledger: Ledger::default(),
             state: Arc::default(),
             calls: Arc::default(),
@@ -83,7 +84,7 @@ impl Application {
 
     /// Starts the tasks that run until the store closes.
     pub(super) fn start_background_tasks(&self, store: &Store, runtime: &Runtime) -> Vec<JoinHandle<()>> {
-        let mut updates = self.settings.updates();
+        let mut updates = self.settings.lock().as_ref().unwrap().updates();
         let mut entries = store.watch_entries::<u64>("/app").unwrap();
         let mut leaders = store.election("/leader").leaders().unwrap();
         let job = store.job("/job", Schedule::every(Duration::from_secs(60))).unwrap().on_error(|_| {});

@@ -61,7 +61,8 @@ impl Call {
     }
 
     async fn run(self, application: &Application, store: &Store, random: &mut Random) -> Result<(), Error> {
-        let Application { settings, ledger, .. } = application;
+        let ledger = &application.ledger;
+        let settings = || application.settings.lock().clone().ok_or(Error::Closed);
         match self {
             Self::Submit { writes } => {
                 for _ in 0..writes {
@@ -81,7 +82,7 @@ impl Call {
                     let _state = state.lock();
                     *numbers.entry("count".to_owned()).or_default() += 1;
                 };
-                ledger.count("/app/count", settings.update(edit)).await;
+                ledger.count("/app/count", settings()?.update(edit)).await;
             }
             Self::UpdateTable => {
                 let table = store.table::<u64>("/table")?;
@@ -90,6 +91,7 @@ impl Call {
                     .await;
             }
             Self::WaitUntilApplied => {
+                let settings = settings()?;
                 let edit = store.put("/app/edited").value(1).await?;
                 settings.applied(edit.index()).await?;
                 assert!(settings.load().index() >= edit.index() || ledger.is_closing());

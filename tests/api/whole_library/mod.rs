@@ -110,7 +110,8 @@ fn run(seed: u64) {
     wait_or_exit(&application, || application.calls_begun() > calls);
     application.ledger.begin_closing();
     if let Ending::Drop = ending {
-        // Like all handles, those of the tasks keep the store open.
+        // Like all handles, the settings and the handles of the tasks keep the store open.
+        *application.settings.lock() = None;
         tasks.iter().for_each(|task| task.abort());
     }
     threads.push(thread::spawn(move || ending.close(store, kind)));

@@ -376,7 +376,7 @@ impl Service<'_, '_> {
     ) {
         let store = self.store.clone();
         let read = move || {
-            live.shared.apply(&store, &store.view());
+            live.open.shared.apply(&store, &store.view());
             (json!(*live.load()), live.problem().is_some())
         };
         self.running.push(Running { fields, read: Box::new(read) });

@@ -121,7 +121,7 @@ const FOR_UNTAGGED: &[Places] = &[DefaultsAndFile, DefaultsAndStore, TwoFiles];
 
 fn start<T: Settings>(places: Places, lower: &T, upper: Value) -> Result<(Live<T>, Files), Error> {
     let store = any_store();
-    let mut settings = store.settings::<T>("/app").keep_open();
+    let mut settings = store.settings::<T>("/app");
     let mut files = Vec::new();
     match places {
         DefaultsAndFile | DefaultsAndStore => settings = settings.defaults(lower),

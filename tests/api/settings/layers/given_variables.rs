@@ -35,7 +35,7 @@ struct Plan {
 }
 
 fn settings<T: DeserializeOwned + Send + Sync + 'static>(variables: &[(&str, &str)]) -> SettingsBuilder<T> {
-    Store::in_memory().settings("/app").environment("APP").variables(variables.iter().copied()).keep_open()
+    Store::in_memory().settings("/app").environment("APP").variables(variables.iter().copied())
 }
 
 #[test]

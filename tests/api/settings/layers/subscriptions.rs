@@ -1,44 +1,9 @@
-//! `keep_open`, and subscriptions to a part of the settings.
+//! Subscriptions to a part of the settings.
 
 use std::time::Duration;
 
-use spinney::Store;
-
-use super::{assert_contains, with_defaults};
+use super::with_defaults;
 use crate::any_store;
-use crate::support::wait_until;
-
-#[test]
-fn a_closed_store_is_a_problem() {
-    let app = with_defaults(&Store::in_memory()).start().wait().unwrap();
-    assert_contains(app.problem().unwrap(), "call `keep_open`");
-    assert_eq!(app.problems().recv(), None);
-}
-
-#[test]
-fn with_keep_open_the_store_closes_with_the_last_subscription() {
-    let store = Store::in_memory();
-    let weak = store.downgrade();
-    let app = with_defaults(&store).keep_open().start().wait().unwrap();
-    drop(store);
-    assert_eq!(app.problem(), None);
-
-    let mut updates = app.updates_of(|app| app.workers).into_iter();
-    drop(app);
-    weak.upgrade().unwrap().set("/app/workers", 3).unwrap();
-    assert!(updates.any(|app| app.workers == 3));
-    drop(updates);
-    assert!(weak.upgrade().is_none());
-}
-
-#[test]
-fn a_shutdown_ends_settings_that_keep_the_store_open() {
-    let store = Store::in_memory();
-    let app = with_defaults(&store).keep_open().start().wait().unwrap();
-    store.shutdown().wait().unwrap();
-    wait_until("the closed store is reported", || app.problem().is_some());
-    assert_eq!(app.updates().into_iter().count(), 1);
-}
 
 #[test]
 fn a_subscription_yields_only_changes_of_its_part() {

@@ -113,7 +113,7 @@ fn a_store_can_be_opened_again_while_a_check_still_runs() {
     let n = store.settings::<u32>("/n").check(check).start().wait().unwrap();
     store.set("/n", 2).unwrap();
     is_running.recv().unwrap();
-    drop(store);
+    store.close();
     let store = retry_while_locked(|| Store::open(data.path())).unwrap();
     assert_eq!(store.get("/n").unwrap().text(), Some("2"));
     finish.send(()).unwrap();
@@ -149,7 +149,7 @@ fn secrets_are_not_recorded() {
         assert!(record.contains("db-password") && !record.contains("hunter"), "{record:?}");
 
         store.txn().set("/app/workers", "many").delete("/app/db-password").commit().unwrap();
-        drop(store);
+        store.close();
         let store = retry_while_locked(|| Store::open(data.path())).unwrap();
         let settings = store.settings::<T>("/app").start().wait().unwrap();
         let current = settings.load();

@@ -47,7 +47,7 @@ fn each_updates_has_its_own_position_and_ends_with_the_store() {
     let waiting = thread::spawn(move || std::iter::from_fn(|| first.recv().map(|n| *n)).last());
     store.set("/n", 2).unwrap();
     wait_until("the last value is active", || *n.load() == 2);
-    drop(store);
+    store.close();
     assert!(matches!(waiting.join().unwrap(), Some(2) | None));
     assert_eq!(*n.load(), 2);
     assert!(matches!(n.update(|n| *n += 1).wait(), Err(Error::Closed)));
@@ -63,7 +63,7 @@ fn updates_wait_no_longer_than_their_timeout() {
     assert!(matches!(updates.recv_timeout(SHORT), Err(RecvTimeoutError::Timeout)));
     store.set("/n", 1).unwrap();
     assert!(matches!(updates.recv_timeout(Duration::from_secs(30)).as_deref(), Ok(Some(1))));
-    drop(store);
+    store.close();
     wait_until("the settings have ended", || {
         matches!(updates.recv_timeout(SHORT), Err(RecvTimeoutError::Disconnected))
     });
