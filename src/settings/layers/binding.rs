@@ -8,8 +8,10 @@
 //!   1 whole                    the directory replaces the lower list
 //!   1 items 0:9a3f01c2 2:…     it edits these items, each given with a checksum of its identity
 //!   1 variant 5d41402a kind    it edits the variant whose tag has this checksum
+//!   1 untagged 0c1b… 77e2…     it edits the variant that has these names, and requires these (two checksums)
 //! ```
-//! The leading number is the format. [`lists`](super::lists) binds lists, and `reconcile::tags` binds variants.
+//! The leading number is the format. Several enums can share a directory, and each then has a line.
+//! [`lists`](super::lists) binds lists, and `reconcile::bound_variants` binds variants.
 
 use std::fmt;
 use std::sync::Arc;
@@ -56,27 +58,64 @@ impl ItemIdentities {
 pub(crate) enum Binding {
     Whole,
     Items(SmallMap<usize, u32>),
-    Variant { checksum: u32, tag: String },
+    /// Never empty.
+    Variants(Vec<BoundVariant>),
+}
+
+/// The variant of a lower layer that stored fields are meant for.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum BoundVariant {
+    Tagged {
+        checksum: u32,
+        tag: String,
+    },
+    /// Checksums of all names that the lower layers set, and of those among them that choose the variant.
+    Untagged {
+        names: u32,
+        required: u32,
+    },
+}
+
+impl BoundVariant {
+    fn parse(line: &str) -> Option<Self> {
+        if let Some(variant) = line.strip_prefix("1 variant ") {
+            let (digits, tag) = variant.split_once(' ')?;
+            return Some(Self::Tagged { checksum: parse_checksum(digits)?, tag: tag.to_owned() });
+        }
+        let (names, required) = line.strip_prefix("1 untagged ")?.split_once(' ')?;
+        Some(Self::Untagged { names: parse_checksum(names)?, required: parse_checksum(required)? })
+    }
+}
+
+impl fmt::Display for BoundVariant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tagged { checksum, tag } => write!(f, "1 variant {checksum:08x} {tag}"),
+            Self::Untagged { names, required } => write!(f, "1 untagged {names:08x} {required:08x}"),
+        }
+    }
+}
+
+fn parse_checksum(digits: &str) -> Option<u32> {
+    u32::from_str_radix(digits, 16).ok()
 }
 
 impl Binding {
     /// Returns the binding that is stored in `directory`. A text in an unknown format counts as none.
     pub(crate) fn read(directory: &Node) -> Option<Self> {
         let text = directory.child(BINDING_NAME)?.text()?;
-        let checksum = |digits| u32::from_str_radix(digits, 16).ok();
         if let Some(items) = text.strip_prefix("1 items") {
             let mut checksums = SmallMap::new();
             for item in items.split_whitespace() {
                 let (number, digits) = item.split_once(':')?;
-                checksums.insert(number.parse().ok()?, checksum(digits)?);
+                checksums.insert(number.parse().ok()?, parse_checksum(digits)?);
             }
             return Some(Self::Items(checksums));
         }
-        if let Some(variant) = text.strip_prefix("1 variant ") {
-            let (digits, tag) = variant.split_once(' ')?;
-            return Some(Self::Variant { checksum: checksum(digits)?, tag: tag.to_owned() });
+        if text == WHOLE_LIST {
+            return Some(Self::Whole);
         }
-        (text == WHOLE_LIST).then_some(Self::Whole)
+        text.split('\n').map(BoundVariant::parse).collect::<Option<_>>().map(Self::Variants)
     }
 }
 
@@ -88,7 +127,9 @@ impl fmt::Display for Binding {
                 f.write_str("1 items")?;
                 items.iter().try_for_each(|(number, checksum)| write!(f, " {number}:{checksum:08x}"))
             }
-            Self::Variant { checksum, tag } => write!(f, "1 variant {checksum:08x} {tag}"),
+            Self::Variants(variants) => {
+                f.write_str(&Vec::from_iter(variants.iter().map(ToString::to_string)).join("\n"))
+            }
         }
     }
 }
@@ -135,14 +176,19 @@ impl Bindings {
         changes
     }
 
+    /// Returns the variants that the stored directory at `path` is bound to.
+    pub(super) fn variants(&self, path: &str) -> &[BoundVariant] {
+        if let Some(Binding::Variants(variants)) = self.by_path.get(path) { variants } else { &[] }
+    }
+
     /// Replaces the earlier bindings of variants by those that still apply.
     pub(super) fn with_variants(mut self, variants: Vec<(String, Binding)>) -> Self {
         for (path, binding) in self.by_path.iter() {
-            if matches!(binding, Binding::Variant { .. }) && variants.iter().all(|(bound, _)| bound != path) {
+            if matches!(binding, Binding::Variants(_)) && variants.iter().all(|(bound, _)| bound != path) {
                 self.obsolete.push(path.clone());
             }
         }
-        self.by_path.retain(|_, binding| !matches!(binding, Binding::Variant { .. }));
+        self.by_path.retain(|_, binding| !matches!(binding, Binding::Variants(_)));
         for (path, binding) in variants {
             self.by_path.insert(path, binding);
         }

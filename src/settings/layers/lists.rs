@@ -89,8 +89,8 @@ impl ListWalk<'_> {
                 return Err(KeyRefusal { key: node.key().clone(), reason: reason.to_owned() });
             }
             lower = &lower[lower.len() - 1..];
-        } else if let Some(variant @ Binding::Variant { .. }) = earlier {
-            self.bindings.by_path.insert(path.to_owned(), variant);
+        } else if let Some(variants @ Binding::Variants(_)) = earlier {
+            self.bindings.by_path.insert(path.to_owned(), variants);
         }
 
         for (name, child) in children.iter().filter(|(_, child)| child.as_directory().is_some()) {

@@ -62,7 +62,7 @@ pub(super) fn replace_flattened(inspector: &mut Inspector<'_>, path: &str, layer
 
 /// A marker in an ordinary field is the final error, whereas an enum ignores the key or tries its next
 /// variant.
-fn is_ordinary_field(inspector: &Inspector<'_>, path: &str, name: &str) -> bool {
+pub(super) fn is_ordinary_field(inspector: &Inspector<'_>, path: &str, name: &str) -> bool {
     inspector.with_marker(&format!("{path}/{name}")).clue() == Some(&ErrorClue::Marker)
 }
 
