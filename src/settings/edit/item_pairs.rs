@@ -2,18 +2,21 @@
 //!
 //! The pairs decide which item keeps an [unwritten value](Unwritten). An update sees only the serialized list before
 //! and after the edit, where a replaced item looks like a renamed one. So a pair is either *certain*, or a guess that
-//! the update verifies by reading the settings back. What cannot be verified needs a certain pair.
+//! the update verifies by reading the settings back. What cannot be verified needs a certain pair:
+//!
+//! - The items are equal, and cannot be confused with other equal items.
+//! - The edit has changed one field of this item, and nothing else.
+//! - The items identify each other, and no other item could be meant.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use foldhash::{HashMap, HashSet};
 
+use super::entry_moves::Census;
+use super::item_fields::{ItemFields, Naming};
 use crate::base::collections::sort;
-use crate::typed::convert::content::{Content, LeafKind, unordered_hash};
-
-/// A value that more old items share says little about an item, and following it would take quadratic time.
-const HOLDERS_MAX: usize = 32;
+use crate::typed::convert::content::Content;
 
 /// If an edit modifies at most this many items, all ways to pair them are candidates.
 const PERMUTED_ITEMS_MAX: usize = 4;
@@ -24,12 +27,15 @@ pub(super) enum Unwritten {
     Nothing,
     /// A field that the type reads, so that its `PartialEq` reveals a wrong pair.
     Verifiable,
-    /// An unknown key or a TTL.
+    /// An unknown key, a hidden key or a TTL.
     Unverifiable,
 }
 
 /// For each item after the edit, its position before the edit. `None` stands for a new item.
 pub(super) type Pairs = Vec<Option<usize>>;
+
+/// Rates the pair of an old and a new item. `None` rules the pair out.
+type Rank = fn(&ItemFields, usize, usize) -> Option<usize>;
 
 /// One list. An *old* position is one in `before`, and a *new* position is one in `after`.
 pub(super) struct ListEdit<'a> {
@@ -37,6 +43,7 @@ pub(super) struct ListEdit<'a> {
     pub(super) after: &'a [Content],
     /// Takes an old position.
     pub(super) unwritten: &'a dyn Fn(usize) -> Unwritten,
+    pub(super) census: &'a Census<'a>,
 }
 
 impl ListEdit<'_> {
@@ -47,25 +54,33 @@ impl ListEdit<'_> {
         let mut owners = self.unpaired_old(&equal);
         owners.retain(|old| (self.unwritten)(*old) != Unwritten::Nothing);
         let from_the_end = self.equal_pairs(VecDeque::pop_back);
-        if owners.is_empty() && equal == from_the_end {
+        let confusable = self.confusable(&equal);
+        if owners.is_empty() && confusable.is_none() && equal == from_the_end {
             return Ok(vec![self.in_order(equal)]);
         }
 
-        let fields = ListFields::new(self.before, self.after);
-        let certain = self.certain_pairs(&fields, equal.clone());
+        let fields = ItemFields::new(self.before, self.after);
+        let in_place = Vec::from_iter((0..self.after.len()).map(Some));
+        let certain = match confusable {
+            _ if self.is_edit_of_one_field(&fields) => in_place.clone(),
+            Some(old) => return Err(old),
+            None => self.certain_pairs(&fields, equal.clone()),
+        };
         let unpaired = self.unpaired_old(&certain);
         let is_unverifiable = |old: &usize| (self.unwritten)(*old) == Unwritten::Unverifiable;
-        // An item is certainly removed only if it can be neither a new item nor one of its remaining equals.
-        let remaining = HashSet::from_iter(self.after);
-        let may_remain = |old: &usize| certain.contains(&None) || remaining.contains(&self.before[*old]);
-        if let Some(old) = unpaired.into_iter().find(|old| may_remain(old) && is_unverifiable(old)) {
+        // An item is certainly removed only if it is none of the new items, and has not left for another list.
+        let may_remain = |old: &usize| certain.contains(&None) || self.census.has_moved(&self.before[*old]);
+        if let Some(old) = unpaired.into_iter().filter(is_unverifiable).find(may_remain) {
             return Err(old);
         }
 
-        let similar = |pairs| self.in_order(self.by_similarity(&fields, pairs));
-        let mut all = vec![similar(certain.clone()), certain.clone(), similar(from_the_end)];
+        let name: Rank = |fields, old, new| fields.kept_name(old, new).map(|naming| naming as usize);
+        let similarity: Rank = |fields, old, new| Some(fields.shared(old, new).count());
+        let similar = |pairs| self.in_order(self.by_rank(&fields, pairs, similarity));
+        let named = self.by_rank(&fields, certain.clone(), name);
+        let mut all = vec![similar(named.clone()), named, certain.clone(), similar(from_the_end)];
         if self.before.len() == self.after.len() {
-            all.push((0..self.after.len()).map(Some).collect());
+            all.push(in_place);
         }
         all.extend(permutations(equal, &owners));
 
@@ -88,45 +103,71 @@ impl ListEdit<'_> {
         (0..after.len()).map(former).collect()
     }
 
-    /// Adds the pairs of items that identify each other better than they identify any other item.
-    fn certain_pairs(&self, fields: &ListFields, mut pairs: Pairs) -> Pairs {
-        let unpaired = self.unpaired_old(&pairs);
-        if let [at] = unpaired[..]
-            && self.before.len() == self.after.len()
-            && pairs[at].is_none()
-            && fields.has_changed_one_common_field(at)
-        {
-            pairs[at] = Some(at);
-            return pairs;
+    /// Returns an item that needs a certain pair, but may have been confused with an equal item in `equal`.
+    fn confusable(&self, equal: &Pairs) -> Option<usize> {
+        if self.after.starts_with(self.before) {
+            return None;
         }
+        let mut counts = HashMap::<&Content, [usize; 2]>::default();
+        for (side, items) in [self.before, self.after].into_iter().enumerate() {
+            items.iter().for_each(|item| counts.entry(item).or_default()[side] += 1);
+        }
+        let keeps_order = equal.iter().flatten().is_sorted();
+        (0..self.before.len()).find(|old| {
+            let is_clear = match counts[&self.before[*old]] {
+                [_, 0] | [1, 1] => true,
+                [before, after] => before == after && keeps_order,
+            };
+            !is_clear && (self.unwritten)(*old) == Unwritten::Unverifiable
+        })
+    }
 
-        let mut is_old_decided = vec![false; self.before.len()];
-        let mut is_new_decided = vec![false; self.after.len()];
-        for tier in self.ranked(fields, &pairs, ListFields::evidence).chunk_by(|one, next| one.0 == next.0) {
-            let mut open = tier.to_vec();
-            open.retain(|(_, old, new)| !is_old_decided[*old] && !is_new_decided[*new]);
-            let mut claims = [HashMap::<usize, usize>::default(), HashMap::default()];
-            for (_, old, new) in &open {
-                *claims[0].entry(*old).or_default() += 1;
-                *claims[1].entry(*new).or_default() += 1;
-            }
-            for (_, old, new) in open {
-                is_old_decided[old] = true;
-                is_new_decided[new] = true;
-                if claims[0][&old] == 1 && claims[1][&new] == 1 {
-                    pairs[new] = Some(old);
-                }
+    /// Whether the edit has changed just one field of one item, and has moved nothing.
+    fn is_edit_of_one_field(&self, fields: &ItemFields) -> bool {
+        let mut changed = (0..self.before.len()).filter(|at| self.after.get(*at) != Some(&self.before[*at]));
+        self.before.len() == self.after.len()
+            && matches!((changed.next(), changed.next()), (Some(at), None) if fields.has_changed_one_field(at))
+    }
+
+    /// Adds the pairs of items that [identify](ItemFields::identification) each other, unless a *rival* pair, which has
+    /// one of the two items, explains the edit too.
+    fn certain_pairs(&self, fields: &ItemFields, mut pairs: Pairs) -> Pairs {
+        let links = self.ranked(fields, &pairs, |fields, old, new| fields.is_linked(old, new).then_some(0));
+        let mut of_old = vec![Vec::new(); self.before.len()];
+        let mut of_new = vec![Vec::new(); self.after.len()];
+        for &(_, old, new) in &links {
+            of_old[old].push((old, new));
+            of_new[new].push((old, new));
+        }
+        let has_one_new_item = unpaired_new(&pairs).len() == 1;
+        let is_in_place = |(old, new)| old == new && self.before.len() == self.after.len();
+
+        for (_, old, new) in links {
+            let Some(naming) = fields.identification(old, new) else { continue };
+            let may_have_rivals = is_in_place((old, new))
+                || naming >= Naming::Address
+                || (naming == Naming::Port && has_one_new_item);
+            let beats = |&(other_old, other_new): &(usize, usize)| {
+                // A new item may well resemble an old one. But the name does not settle a tie between two old items,
+                // which may have exchanged their names.
+                let wins_tie = is_in_place((old, new)) || other_old == old;
+                let lead = fields.distance(other_old, other_new).cmp(&fields.distance(old, new));
+                may_have_rivals
+                    && fields.identification(other_old, other_new).is_none()
+                    && !is_in_place((other_old, other_new))
+                    && (lead.is_gt() || (lead.is_eq() && wins_tie))
+            };
+            if of_old[old].iter().chain(&of_new[new]).filter(|rival| **rival != (old, new)).all(beats) {
+                pairs[new] = Some(old);
             }
         }
         pairs
     }
 
-    /// Adds the pairs of items that have the most fields in common.
-    fn by_similarity(&self, fields: &ListFields, mut pairs: Pairs) -> Pairs {
+    /// Adds the pairs with the highest `rank`.
+    fn by_rank(&self, fields: &ItemFields, mut pairs: Pairs, rank: Rank) -> Pairs {
         let mut taken = HashSet::default();
-        for (_, old, new) in
-            self.ranked(fields, &pairs, |fields, old, new| Some(fields.shared(old, new).count()))
-        {
+        for (_, old, new) in self.ranked(fields, &pairs, rank) {
             if pairs[new].is_none() && taken.insert(old) {
                 pairs[new] = Some(old);
             }
@@ -135,12 +176,7 @@ impl ListEdit<'_> {
     }
 
     /// Lists the unpaired old and new items that share a value and have a `rank`, the highest rank first.
-    fn ranked(
-        &self,
-        fields: &ListFields,
-        pairs: &Pairs,
-        rank: fn(&ListFields, usize, usize) -> Option<usize>,
-    ) -> Vec<(Reverse<usize>, usize, usize)> {
+    fn ranked(&self, fields: &ItemFields, pairs: &Pairs, rank: Rank) -> Vec<(Reverse<usize>, usize, usize)> {
         let unpaired = HashSet::from_iter(self.unpaired_old(pairs));
         let mut ranked = Vec::new();
         for new in unpaired_new(pairs) {
@@ -187,108 +223,4 @@ fn permutations(pairs: Pairs, owners: &[usize]) -> Vec<Pairs> {
     }
     sort::by_key(&mut all, |pairs| unpaired_new(pairs).len());
     all
-}
-
-/// The fields of all items of a list, before and after an edit.
-struct ListFields {
-    before: Vec<HashSet<ItemField>>,
-    after: Vec<HashSet<ItemField>>,
-    /// The old items that have each value.
-    holders: HashMap<ItemField, Vec<usize>>,
-}
-
-/// A value at any depth of an item.
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct ItemField {
-    path: String,
-    is_text: bool,
-    value_hash: u64,
-}
-
-impl ItemField {
-    /// Whether the field's name says that it identifies its item.
-    fn is_key(&self) -> bool {
-        let name = self.path.strip_prefix('/').filter(|name| !name.contains('/')).unwrap_or_default();
-        matches!(name, "name" | "id" | "username") || name.ends_with("_id") || name.ends_with("Id")
-    }
-}
-
-impl ListFields {
-    fn new(before: &[Content], after: &[Content]) -> Self {
-        let [before, after] = [before, after].map(|items| Vec::from_iter(items.iter().map(fields_of)));
-        let mut holders = HashMap::<ItemField, Vec<usize>>::default();
-        for (old, fields) in before.iter().enumerate() {
-            for field in fields {
-                holders.entry(field.clone()).or_default().push(old);
-            }
-        }
-        Self { before, after, holders }
-    }
-
-    fn shared(&self, old: usize, new: usize) -> impl Iterator<Item = &ItemField> {
-        self.before[old].intersection(&self.after[new])
-    }
-
-    fn similar_items(&self, new: usize) -> HashSet<usize> {
-        let holders = self.after[new].iter().filter_map(|field| self.holders.get(field));
-        holders.filter(|holders| holders.len() <= HOLDERS_MAX).flatten().copied().collect()
-    }
-
-    /// Whether no other old item has this `field` of an old item.
-    fn is_unique(&self, field: &ItemField) -> bool {
-        self.holders[field].len() == 1
-    }
-
-    /// Whether the item at this position has changed in only one field, which did not set it apart.
-    fn has_changed_one_common_field(&self, at: usize) -> bool {
-        let lost = Vec::from_iter(self.before[at].difference(&self.after[at]));
-        lost.len() <= 1 && !lost.iter().any(|field| self.is_unique(field))
-    }
-
-    /// Returns the weight of the evidence that two items are the same, or `None` if the new item may be another one.
-    /// Only the fields that set the old item apart count.
-    fn evidence(&self, old: usize, new: usize) -> Option<usize> {
-        let kept = Vec::from_iter(self.shared(old, new).filter(|field| self.is_unique(field)));
-        let mut lost = Vec::from_iter(self.before[old].difference(&self.after[new]));
-        lost.retain(|field| self.is_unique(field));
-        if lost.iter().any(|field| field.is_key()) {
-            return None;
-        }
-        if kept.iter().any(|field| field.is_key()) {
-            return Some(usize::MAX);
-        }
-
-        // Without a key, any text may be the item's name, unless the item has taken its new text from another item.
-        let is_renamed = |lost: &&ItemField| {
-            let is_taken_over =
-                |field: &ItemField| field.path == lost.path && self.holders.contains_key(field);
-            lost.is_text && !self.after[new].iter().any(is_taken_over)
-        };
-        let is_identified = kept.iter().any(|field| field.is_text) || kept.len() > lost.len();
-        (is_identified && !lost.iter().any(is_renamed)).then_some(kept.len())
-    }
-}
-
-/// Returns the fields of `item`. An inner list counts as one field, because it may be a set, whose positions mean
-/// nothing.
-fn fields_of(item: &Content) -> HashSet<ItemField> {
-    let mut fields = HashSet::default();
-    let mut open = vec![(String::new(), item)];
-    while let Some((path, content)) = open.pop() {
-        let has_fields = match content {
-            // The item itself may be a tuple, such as a name with its options.
-            Content::List(parts) => {
-                path.is_empty() && parts.iter().any(|part| matches!(part, Content::Value(_)))
-            }
-            _ => content.as_directory().is_some(),
-        };
-        if has_fields {
-            let children = content.children().unwrap_or_default();
-            open.extend(children.into_iter().map(|(name, child)| (format!("{path}/{name}"), child)));
-        } else {
-            let is_text = matches!(content, Content::Value(leaf) if leaf.kind == LeafKind::Text);
-            fields.insert(ItemField { path, is_text, value_hash: unordered_hash(content) });
-        }
-    }
-    fields
 }

@@ -22,6 +22,7 @@ mod list_items;
 mod live;
 #[cfg(feature = "settings-file")]
 mod optional_file;
+mod owners;
 mod problems;
 mod releases;
 mod round_trip;

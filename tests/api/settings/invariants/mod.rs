@@ -8,12 +8,14 @@
 //! 6. Exactly the keys that the type ignores are reported as unknown.
 //! 7. Each secret is masked, and outside of serde's buffers no other value is.
 //! 8. An update of a list or set gives what its closure gives on a plain value. `lists.rs` has the shapes for this.
+//! 9. An unknown key or a TTL stays with its item, or the update is refused. `owners.rs` has the edits for this.
 //!
 //! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the seeds. Each batch of seeds runs in a process of its own,
 //! which has their environment variables.
 
 mod layers;
 mod lists;
+mod owners;
 #[cfg(feature = "http")]
 mod reports;
 mod shapes;

@@ -14,6 +14,7 @@ use super::assert_contains;
 use super::files::Files;
 use crate::any_store;
 use crate::settings::variables::has_variables;
+use crate::support::wait_until;
 
 macro_rules! backend {
     ($name:ident, $($attribute:tt)*) => {
@@ -232,6 +233,135 @@ fn stored_fields_of_the_default_variant_do_not_go_to_another() {
         live.applied(store.set("/app/size", 1).unwrap().index()).wait().unwrap();
         assert_eq!(*live.load(), Internal::remote(None));
     }
+}
+
+/// An update rotates the token of a file's variant, and the file then names another variant.
+#[test]
+#[ignore = "long"]
+fn a_stored_field_stays_with_its_variant_wherever_the_enum_stands() {
+    fn check_at<B: Backend, T: Settings>(place: fn(B) -> T) {
+        for (old, new) in [(B::disk as fn(_) -> B, B::remote as fn(_) -> B), (B::remote, B::disk)] {
+            let (store, files) = (any_store(), Files::new(&[text_of(place(old(Some("first"))))]));
+            let start = || files.add_to(store.settings::<T>("/app")).start().wait();
+            let rotated = place(old(Some("rotated")));
+            let edited = rotated.clone();
+            start().unwrap().update(move |settings| settings.clone_from(&edited)).wait().unwrap();
+            assert_eq!(*start().unwrap().load(), rotated);
+
+            files.write(0, text_of(place(new(Some("second")))));
+            match start() {
+                Ok(live) => assert_eq!(*live.load(), rotated, "{}", std::any::type_name::<T>()),
+                Err(error) => assert!(matches!(error, Error::Unreadable { .. }), "{error}"),
+            }
+        }
+    }
+    fn map<T>(value: T) -> BTreeMap<String, T> {
+        BTreeMap::from([("main".to_owned(), value)])
+    }
+    fn check<B: Backend>() {
+        check_at(|backend: B| backend);
+        check_at(map::<B>);
+        check_at(flat::<B>);
+        check_at(|backend: B| pair(Some(Box::new(backend))));
+        check_at(|backend: B| map(flat(backend)));
+        check_at(|backend: B| flat(pair(map(backend))));
+        check_at(|backend: B| map(vec![backend]));
+        check_at(|backend: B| map(Ok::<B, ()>(backend)));
+        check_at(|backend: B| map(Outer::Only(backend)));
+        check_at(|backend: B| Beside { outer: Outer::Only(Pool { workers: 1 }), backend });
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "api")]
+    enum Outer<T> {
+        Only(T),
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Beside<T> {
+        #[serde(flatten)]
+        outer: Outer<Pool>,
+        #[serde(flatten)]
+        backend: T,
+    }
+    check::<Internal>();
+    check::<Adjacent>();
+    check::<Untagged>();
+    check_at(map::<External>);
+    check_at(map::<ContentFirst>);
+}
+
+#[test]
+fn a_running_replica_refuses_a_file_with_another_variant_under_a_stored_field() {
+    fn check<B: Backend>() {
+        let map = |backend: B| BTreeMap::from([("main".to_owned(), backend)]);
+        let (live, files) = start(FileAndStore, &map(B::disk(Some("first"))), json!({})).unwrap();
+        live.update(move |all| *all = map(B::disk(Some("rotated")))).wait().unwrap();
+
+        files.write(0, text_of(map(B::remote(Some("second")))));
+        wait_until("the file is refused", || live.problem().is_some());
+        assert_contains(live.problem().unwrap(), "/app/main: the stored keys were meant for another variant");
+        assert_eq!(*live.load(), map(B::disk(Some("rotated"))));
+    }
+    check::<Internal>();
+    check::<Adjacent>();
+    check::<Untagged>();
+}
+
+#[test]
+fn a_stored_field_of_a_named_item_stays_with_its_variant() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Item<B> {
+        name: String,
+        backend: B,
+    }
+    fn check<B: Backend>(token: &str) {
+        let list = |backend: B| {
+            [("a", B::disk(None)), ("b", backend)].map(|(name, backend)| Item { name: name.into(), backend })
+        };
+        let file = |backend: B| json!({"items": list(backend).map(text_of)});
+        let (store, files) = (any_store(), Files::new(&[file(B::disk(None))]));
+        let start = || files.add_to(store.settings::<BTreeMap<String, Vec<Item<B>>>>("/app")).start().wait();
+        let edit = store.set(format!("/app/items/1/backend/{token}"), "t").unwrap();
+        let live = start().unwrap();
+        live.applied(edit.index()).wait().unwrap();
+        assert_eq!(live.load()["items"], list(B::disk(Some("t"))));
+        drop(live);
+
+        files.write(0, file(B::remote(None)));
+        assert_contains(start().unwrap_err(), "meant for another variant");
+    }
+    check::<Internal>("token");
+    check::<Adjacent>("with/token");
+    check::<Untagged>("token");
+}
+
+#[test]
+fn a_file_can_change_the_fields_of_an_untagged_variant_under_a_stored_field() {
+    fn check<T: Settings>(place: fn(Untagged) -> T) {
+        let disk = |size, token: Option<&str>| place(Untagged::Disk { size, token: token.map(Into::into) });
+        let (live, files) = start(FileAndStore, &disk(1, None), json!({"size": 9})).unwrap();
+        for (size, token) in [(2, Some("t")), (3, None)] {
+            files.write(0, text_of(disk(size, token)));
+            wait_until("the file is applied", || *live.load() == disk(9, token));
+        }
+    }
+    check(|backend| backend);
+    check(flat);
+}
+
+#[test]
+fn a_new_variant_does_not_get_the_unknown_keys_of_the_old_one() {
+    fn check<B: Backend>(unknown: &str) {
+        let store = any_store();
+        store.txn().write("/app", &B::disk(None)).set(unknown, "of the disk").commit().unwrap();
+        let live = store.settings::<B>("/app").start().wait().unwrap();
+        live.update(|backend| *backend = B::disk(Some("t"))).wait().unwrap();
+        assert!(store.get(unknown).is_ok());
+        live.update(|backend| *backend = B::remote(Some("t"))).wait().unwrap();
+        assert!(store.get(unknown).is_err(), "{unknown}");
+    }
+    check::<External>("/app/Disk/password");
+    check::<Internal>("/app/password");
+    check::<Adjacent>("/app/with/password");
 }
 
 #[test]
