@@ -17,10 +17,12 @@ mod invariants;
 #[cfg(feature = "http")]
 mod keys;
 mod layers;
+mod lifetime;
 mod list_items;
 mod live;
 #[cfg(feature = "settings-file")]
 mod optional_file;
+mod owners;
 mod problems;
 mod releases;
 mod round_trip;
