@@ -11,6 +11,14 @@ accepted_failures=(
     history::a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl
     # `undo` compares content.
     history::undo::a_later_edit_of_one_of_the_keys_refuses_the_whole_undo
+    # Settings keep their store open.
+    settings::layers::subscriptions::a_closed_store_is_a_problem
+    settings::live::a_store_can_be_opened_again_while_a_check_still_runs
+    settings::live::secrets_are_not_recorded
+    settings::live::updates::each_updates_has_its_own_position_and_ends_with_the_store
+    settings::live::updates::updates_wait_no_longer_than_their_timeout
+    on_mirror::settings::reports_cause_few_writes_and_leave_no_summary_behind
+    whole_library::nothing_hangs_and_no_result_is_wrong::quick
 )
 
 # A test that takes longer counts as hung.
@@ -61,11 +69,16 @@ create_released_package() {
 # Changes the tests in the directory `$1` as far as the compiler demands, by the upgrade steps in CHANGELOG.md.
 apply_upgrade_steps() {
     local tests=$1 tree=spinney::internals::tree
+    sed -i 's/\.keep_open()//' "$tests"/api/settings/layers/{enums,given_variables,subscriptions}.rs
+    sed -i -E '/update\./s/Error::Busy/Error::Contended/' "$tests"/api/{settings/live/contention,tables/calls}.rs
+
     # The models build commands of the log, which are no public API. These commands state nothing, as in a log of 0.11.
     sed -i -E "/^fn /!s/\b(PutCommand|CreateInOrder) \{/& facts: $tree::Facts::UNRECORDED,/
+        /^fn /!s/\bPutCommand \{/& omits_value: false,/
         s/\(Transaction \{/& purpose: $tree::Purpose::Unstated,/" \
         "$tests"/api/{locks/model/store,tree_scripts,v3/model/steps,v3/rules}.rs "$tests/support/model/steps.rs"
     sed -i 's/PutMode::KeepLease =>/PutMode::KeepLease | PutMode::Replace =>/' "$tests/support/model/mod.rs"
+    sed -i 's/TreeError::TooDeep {/TreeError::HasValue { .. } => unreachable!(), &/' "$tests"/{api/tree_scripts,support/model/comparison}.rs
 
     # The model of the history reads the edit log, which is no public API, and has other calls now.
     sed -i '/^mod model;/d' "$tests/api/history/mod.rs"
