@@ -110,7 +110,7 @@ impl ApiContext {
             info,
             stats: StoreCounters::default(),
             request_metrics: RequestMetrics::new(),
-            passwords: Passwords::new(),
+            passwords: Passwords::new(limits.buffer_bytes),
             #[cfg(feature = "v3")]
             token_uses: Default::default(),
             memory: MemoryBudget::new(&limits),

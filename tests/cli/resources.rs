@@ -298,6 +298,26 @@ fn concurrent_large_bodies_stay_within_buffer_bytes(writers: usize) {
 
 quick_and_long!(concurrent_large_bodies_stay_within_buffer_bytes, 4, 100);
 
+/// Each hash of a password takes 19 MiB. Whether glibc would keep that memory depends on what is allocated meanwhile.
+#[test]
+fn hashes_of_passwords_return_their_memory() {
+    let server = start(&[]);
+    let heap_bytes = || {
+        let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+        let kib = status.split_once("RssAnon:").unwrap().1.split_whitespace().next().unwrap();
+        kib.parse::<usize>().unwrap() << 10
+    };
+    let before = heap_bytes();
+    for n in 0..6 {
+        let user = format!(r#"{{"user": "u{n}", "password": "p"}}"#);
+        assert_eq!(call(&server, &format!("PUT /v2/auth/users/u{n}"), &[JSON], &user).head.status, 201);
+        let value = filled("value=", "x", "", 100_000);
+        assert_eq!(call(&server, &format!("PUT /v2/keys/{n}"), &[FORM], &value).head.status, 201);
+    }
+    let kept = heap_bytes().saturating_sub(before);
+    assert!(kept < 16 * MIB, "{kept}");
+}
+
 #[test]
 fn requests_are_served_at_the_thread_limit() {
     /// The limit does not apply to root.

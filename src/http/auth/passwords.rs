@@ -20,9 +20,9 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argon2::Argon2;
-use argon2::password_hash::phc::PasswordHash;
-use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
+use argon2::password_hash::generate_salt;
+use argon2::password_hash::phc::{Output, ParamsString, PasswordHash, Salt};
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -32,6 +32,13 @@ use crate::http::transport::own_thread::run_on_own_thread;
 
 /// Maximum number of passwords that are hashed at the same time.
 const CONCURRENT_HASHES_MAX: usize = 2;
+
+/// The memory that one hash takes.
+const HASH_BYTES: usize = Params::DEFAULT_M_COST as usize * Block::SIZE;
+
+/// A hash allocates at least this much, and leaves the rest untouched. Above 32 MiB, glibc always returns a freed
+/// allocation to the system. It keeps smaller ones in its heaps, where they added up to a gigabyte for 60 logins.
+const ALLOCATED_BYTES_MIN: usize = 33 << 20;
 
 /// Capacity of the cache. The limit applies separately to correct and to wrong passwords.
 const CACHED_PASSWORDS_MAX: usize = 10_000;
@@ -105,7 +112,10 @@ impl VerificationCache {
 }
 
 impl Passwords {
-    pub(crate) fn new() -> Self {
+    /// `buffer_bytes` shows how much memory the server can spare. If two hashes would take more, it runs only one
+    /// at a time.
+    pub(crate) fn new(buffer_bytes: usize) -> Self {
+        let hashes = (buffer_bytes / HASH_BYTES).clamp(1, CONCURRENT_HASHES_MAX);
         let mut key = [0; 32];
         key.as_chunks_mut().0.fill_with(generate_salt);
         Self {
@@ -114,17 +124,14 @@ impl Passwords {
             sources: KeyedLocks::new(),
             addresses: KeyedLocks::new(),
             users: KeyedLocks::new(),
-            hashing_permits: Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX)),
+            hashing_permits: Arc::new(Semaphore::new(hashes)),
         }
     }
 
     /// Hashes a new password.
     pub(crate) async fn hash(&self, password: String) -> String {
         self.run_blocking(move || {
-            let hash: PasswordHash = Argon2::default()
-                .hash_password(password.as_bytes())
-                .expect("the default parameters and the salt are valid");
-            hash.to_string()
+            new_hash(password.as_bytes()).expect("the defaults are valid, and fit into memory")
         })
         .await
     }
@@ -144,8 +151,7 @@ impl Passwords {
             let user = stored.user.to_owned();
             let cache = Arc::clone(&self.cache);
             self.run_blocking(move || {
-                let is_correct = PasswordHash::new(&hash)
-                    .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok());
+                let is_correct = matches_hash(&password, &hash) == Some(true);
                 // Cache the result on the hashing thread, which keeps running if the request is cancelled.
                 // When the queue is long, many clients time out just as they reach its head, and their
                 // retries then find the result.
@@ -216,6 +222,42 @@ impl Passwords {
     }
 }
 
+/// Hashes `password` with the default parameters and a new salt. The result is a PHC string.
+fn new_hash(password: &[u8]) -> Option<String> {
+    let argon2 = Argon2::default();
+    let salt = Salt::new(&generate_salt()).ok()?;
+    let hash = PasswordHash {
+        algorithm: Algorithm::default().ident(),
+        version: Some(Version::default().into()),
+        params: ParamsString::try_from(argon2.params()).ok()?,
+        hash: Some(run_argon2(&argon2, password, &salt)?),
+        salt: Some(salt),
+    };
+    Some(hash.to_string())
+}
+
+/// Whether `password` has the PHC string `hash`. Returns `None` if that string is invalid.
+fn matches_hash(password: &[u8], hash: &str) -> Option<bool> {
+    let hash = PasswordHash::new(hash).ok()?;
+    let algorithm = Algorithm::try_from(hash.algorithm.as_str()).ok()?;
+    let version = hash.version.map_or(Ok(Version::default()), Version::try_from).ok()?;
+    let argon2 = Argon2::new(algorithm, version, Params::try_from(&hash).ok()?);
+    // Outputs compare in constant time.
+    Some(run_argon2(&argon2, password, &hash.salt?)? == hash.hash?)
+}
+
+/// Runs Argon2 in memory that returns to the system afterwards.
+fn run_argon2(argon2: &Argon2<'_>, password: &[u8], salt: &[u8]) -> Option<Output> {
+    let block_count = argon2.params().block_count();
+    let mut blocks = Vec::new();
+    blocks.try_reserve_exact(block_count.max(ALLOCATED_BYTES_MIN / Block::SIZE)).ok()?;
+    blocks.resize(block_count, Block::new());
+
+    let mut output = vec![0; argon2.params().output_len().unwrap_or(Params::DEFAULT_OUTPUT_LEN)];
+    argon2.hash_password_into_with_memory(password, salt, &mut output, blocks).ok()?;
+    Output::new(&output).ok()
+}
+
 /// A set of fair async locks, one for each key. A key's queue exists only while a task holds or awaits its
 /// lock.
 struct KeyedLocks<K>(Mutex<HashMap<K, LockQueue>>);
@@ -282,7 +324,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_result_is_cached_until_the_record_changes() {
-        let passwords = Passwords::new();
+        let passwords = Passwords::new(usize::MAX);
         let hash = passwords.hash("right".to_owned()).await;
         let new_hash = passwords.hash("new".to_owned()).await;
         // The second round has a hash that matches nothing, so its results come from the cache.
@@ -297,7 +339,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_result_is_cached_although_its_client_has_left() {
-        let passwords = Passwords::new();
+        let passwords = Passwords::new(usize::MAX);
         let hash = passwords.hash("right".to_owned()).await;
         // Start the verification, and drop it at once.
         tokio::select! {
@@ -309,10 +351,25 @@ mod tests {
         assert!(passwords.verify(None, stored(1, ""), b"right").await);
     }
 
+    #[test]
+    fn hashes_are_those_of_the_crate() {
+        use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+
+        let ours = new_hash(b"right").unwrap();
+        Argon2::default().verify_password(b"right", ours.as_str()).unwrap();
+
+        let other = Argon2::new(Algorithm::Argon2i, Version::V0x10, Params::new(64, 1, 2, Some(20)).unwrap());
+        for argon2 in [Argon2::default(), other] {
+            let theirs: PasswordHash = argon2.hash_password(b"right").unwrap();
+            let results = [b"right", b"wrong"].map(|password| matches_hash(password, &theirs.to_string()));
+            assert_eq!(results, [Some(true), Some(false)]);
+        }
+    }
+
     #[tokio::test]
     async fn an_invalid_hash_matches_no_password() {
-        assert!(!Passwords::new().verify(None, stored(1, ""), b"").await);
-        assert!(!Passwords::new().verify(None, stored(1, "right"), b"right").await);
+        assert!(!Passwords::new(usize::MAX).verify(None, stored(1, ""), b"").await);
+        assert!(!Passwords::new(usize::MAX).verify(None, stored(1, "right"), b"right").await);
     }
 
     /// A login attempt: the last byte of the IP address, whether the connection has sent a wrong password
@@ -322,7 +379,7 @@ mod tests {
     /// Queues all `attempts` in order before any is verified. Returns the passwords that missed the cache, in
     /// the order in which they were verified.
     async fn hashed(attempts: impl IntoIterator<Item = Attempt>) -> Vec<String> {
-        let passwords = Arc::new(Passwords::new());
+        let passwords = Arc::new(Passwords::new(usize::MAX));
         let hashed = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         let gate = Arc::new(Semaphore::new(0));
