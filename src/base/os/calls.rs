@@ -311,6 +311,16 @@ pub(crate) fn inherit_owner(file: &File, directory: &Metadata) -> io::Result<()>
     Ok(())
 }
 
+/// Returns the available space and the total size of a file system in bytes, or `None` if it reports no size.
+///
+/// Blocks are counted in units of `f_frsize`. `f_bsize` is only the best size of a transfer, which is 256 times
+/// as large on a volume that Docker Desktop shares with its host.
+#[cfg(unix)]
+pub(crate) fn space_of(system: &rustix::fs::StatVfs) -> Option<(u64, u64)> {
+    let total = system.f_blocks.checked_mul(system.f_frsize).filter(|&bytes| bytes > 0)?;
+    Some((system.f_bavail.checked_mul(system.f_frsize)?, total))
+}
+
 #[cfg(target_os = "linux")]
 pub(crate) use linux::DirHandle;
 #[cfg(not(target_os = "linux"))]
@@ -325,7 +335,7 @@ mod linux {
     use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
     use std::path::Path;
 
-    use rustix::fs::{AtFlags, Dir, StatxFlags, fstatfs, statx};
+    use rustix::fs::{AtFlags, Dir, StatxFlags, fstatfs, fstatvfs, statx};
 
     use super::{Access, inherit_owner};
 
@@ -391,10 +401,7 @@ mod linux {
         /// Returns the available space and the total size of the file system in bytes, or `None` if the query
         /// fails.
         pub(crate) fn space(&self) -> Option<(u64, u64)> {
-            let system = fstatfs(&self.0).ok()?;
-            // The type of the field differs between architectures.
-            let block = u64::try_from(system.f_bsize).ok()?;
-            Some((system.f_bavail.checked_mul(block)?, system.f_blocks.checked_mul(block)?))
+            super::space_of(&fstatvfs(&self.0).ok()?)
         }
 
         pub(crate) fn set_permissions(&self, permissions: Permissions) -> io::Result<()> {
@@ -595,8 +602,14 @@ mod portable {
             fs::metadata(&self.0)
         }
 
+        #[cfg(unix)]
+        pub(crate) fn space(&self) -> Option<(u64, u64)> {
+            super::space_of(&rustix::fs::statvfs(&self.0).ok()?)
+        }
+
         /// Always returns `None`, because the standard library cannot report the free space of a file system.
-        #[allow(clippy::unused_self, reason = "on Linux it is asked")]
+        #[cfg(not(unix))]
+        #[allow(clippy::unused_self, reason = "on Unix it is asked")]
         pub(crate) fn space(&self) -> Option<(u64, u64)> {
             None
         }
@@ -795,6 +808,18 @@ mod tests {
         let results = Vec::from_iter((0..5).map(connect));
         assert!(results[0].is_ok());
         assert_eq!(results[4].as_ref().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn space_is_counted_in_fragments() {
+        let mut system = rustix::fs::statvfs("/").unwrap();
+        system.f_bsize = 1 << 20;
+        system.f_frsize = 4096;
+        system.f_bavail = 1;
+        system.f_blocks = 10;
+        assert_eq!(space_of(&system), Some((4096, 40_960)));
+        system.f_blocks = 0;
+        assert_eq!(space_of(&system), None);
     }
 
     #[test]

@@ -126,7 +126,7 @@ impl ChosenLimits<'_> {
 
         // On a tiny volume, a log file gets half of the log's share, and writes shrink to fit into it. A member
         // keeps its sizes, because it must be able to store whatever the others accept.
-        let log_share = self.machine.volume_bytes.map(|bytes| bytes / SHARE_DIVISOR / MIB * MIB);
+        let log_share = self.machine.file_bytes_max().map(|bytes| bytes / SHARE_DIVISOR / MIB * MIB);
         let mut segment_bytes_min = SEGMENT_BYTES.default_number();
         if let Some(share) = log_share
             && !is_member
@@ -165,7 +165,7 @@ impl ChosenLimits<'_> {
     }
 
     fn memory(&self) -> Option<Budget> {
-        self.machine.memory(self.get(BUFFER_BYTES))
+        self.machine.memory(self.get(BUFFER_BYTES), self.get(LOG_BYTES), self.get(SEGMENT_BYTES))
     }
 
     fn volume(&self) -> Option<Budget> {
@@ -174,8 +174,13 @@ impl ChosenLimits<'_> {
 
     /// Returns the lines for the log: which defaults were lowered, and whether the limits can outgrow the machine.
     pub(super) fn describe(&self) -> Vec<String> {
+        let memory = if self.machine.is_volume_in_memory {
+            "the cgroup limits memory, which includes the files of the data directory, to"
+        } else {
+            "the cgroup limits memory to"
+        };
         let budgets = [
-            (self.memory(), "the cgroup limits memory to", "the server may be killed"),
+            (self.memory(), memory, "the server may be killed"),
             (
                 self.volume(),
                 "the volume of the data directory has",
@@ -300,7 +305,11 @@ mod tests {
     }
 
     fn machine(memory_mib: u64, volume_mib: u64) -> Machine {
-        Machine { memory_bytes: Some(memory_mib * MIB), volume_bytes: Some(volume_mib * MIB) }
+        Machine {
+            memory_bytes: Some(memory_mib * MIB),
+            volume_bytes: Some(volume_mib * MIB),
+            is_volume_in_memory: false,
+        }
     }
 
     fn logged(words: &[&str], machine: Machine) -> String {
@@ -335,6 +344,34 @@ mod tests {
                 chosen.apply(Builder::default()).open().unwrap();
             }
         }
+    }
+
+    #[test]
+    fn the_heap_and_the_files_on_a_tmpfs_share_the_memory() {
+        let flags = parse(&[]).unwrap();
+        for (memory, is_member) in [(128, false), (256, false), (256, true), (1_000, true), (6_000, false)] {
+            let machine = Machine { is_volume_in_memory: true, ..machine(memory, 100_000) };
+            let chosen = flags.choose(&ClientOptions::default(), is_member, machine);
+            let log = chosen.describe().join("\n");
+            assert!(log.contains("includes the files") && !log.contains("note: "), "{log}");
+
+            let [tree, history] = [TREE_BYTES, HISTORY_BYTES].map(|option| chosen.get(option));
+            let on_disk =
+                ChosenLimits { machine: Machine { is_volume_in_memory: false, ..machine }, ..chosen };
+            let needed = [on_disk.memory(), on_disk.volume()]
+                .map(|budget| budget.unwrap().needed_bytes(tree, history));
+            assert!(needed.iter().sum::<u64>() <= memory * MIB && tree >= 2 * MIB, "{log}");
+            on_disk.apply(Builder::default()).open().unwrap();
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_tmpfs_is_recognised_before_the_data_directory_exists() {
+        let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
+        let is_tmpfs = mounts.lines().any(|line| line.contains(" /dev/shm tmpfs "));
+        assert!(!is_tmpfs || Machine::measure("/dev/shm/missing/data".as_ref()).is_volume_in_memory);
+        assert!(!Machine::measure("/proc/missing".as_ref()).is_volume_in_memory);
     }
 
     #[test]
