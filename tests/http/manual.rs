@@ -1,4 +1,4 @@
-//! Transcripts of curl in the manual: the test runs each command and compares its output.
+//! The examples of the manual: the transcripts of curl, whose commands run here, and the Dockerfile.
 
 use crate::harness::serve;
 use crate::support::launcher::installed;
@@ -18,4 +18,10 @@ fn curl_prints_what_the_manual_shows() {
         let (_running, address) = serve(&Store::in_memory());
         Shell::with_server(address).play(&transcript(page, title));
     }
+}
+
+#[test]
+fn the_image_is_built_with_the_rust_that_the_crate_requires() {
+    let dockerfile = include_str!("../../examples/deploy/Dockerfile");
+    assert!(dockerfile.contains(concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"), "-")));
 }
