@@ -10,6 +10,7 @@ mod bench_comparison;
 mod closing;
 mod errors;
 mod expiry;
+mod fair_unlocks;
 mod footprint;
 mod history;
 mod layers;
