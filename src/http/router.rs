@@ -14,7 +14,7 @@ use super::route::Route;
 use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
 use super::transport::busy_poll::Load;
 use super::transport::connection::{CertificateUser, Handler, HandlerFuture};
-use super::transport::hosts::HostWhitelist;
+use super::transport::hosts::{HostWhitelist, RefusedHost};
 #[cfg(feature = "v3")]
 use super::transport::memory::RequestMemory;
 use super::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
@@ -50,6 +50,31 @@ impl ApiRouter {
 
     pub(super) fn is_left_behind(&self) -> bool {
         self.context.store().is_left_behind()
+    }
+
+    pub(super) fn has_host_list(&self) -> bool {
+        self.hosts.has_list()
+    }
+
+    /// Whether `request` is safe to serve, although its host could be that of a foreign site.
+    fn excuses_host(&self, refused: &RefusedHost, request: &Request<Body>) -> bool {
+        if refused.has_list() {
+            return false;
+        }
+        let store = self.context.store();
+
+        // A member can advertise URLs that its server was not told, such as one with the host of its peer address.
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = store.cluster()
+            && cluster
+                .members()
+                .iter()
+                .flat_map(|member| &member.client_urls)
+                .any(|url| refused.is_host_of(url))
+        {
+            return true;
+        }
+        super::auth::depends_on_login(store, request)
     }
 
     /// Whether a page whose origin is neither the server's own nor listed by name may use `route`.
@@ -123,8 +148,10 @@ impl Handler for ApiRouter {
         Box::pin(self.handle_request(request, load))
     }
 
-    fn refuse_host(&self, request: &Request<Body>, is_loopback: bool) -> Option<ApiResponse> {
-        let refusal = self.hosts.refusal(request, is_loopback, || HOST_WHITELIST.to_string())?;
+    fn refuse_host(&self, request: &mut Request<Body>) -> Option<ApiResponse> {
+        let refused =
+            self.hosts.check(request).err().filter(|refused| !self.excuses_host(refused, request))?;
+        let refusal = refused.response(HOST_WHITELIST);
         self.context.request_metrics().count(request.method(), refusal.status());
         Some(refusal)
     }

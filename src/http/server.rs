@@ -16,6 +16,7 @@ use super::context::{ApiContext, ServerInfo};
 use super::cors::Cors;
 use super::router::ApiRouter;
 use super::transport::busy_poll::{BusyPoll, Load};
+use super::transport::closings::ClosingLog;
 use super::transport::connection::{Handler, ServerContext};
 use super::transport::hosts::HostWhitelist;
 use super::transport::limits::Limits;
@@ -180,13 +181,13 @@ impl Server {
     /// Sets the host names and IP addresses by which clients may address this server without TLS, as etcd's
     /// `--host-whitelist` does. Other requests get status 421. Ports are ignored, and `*` allows all hosts.
     ///
-    /// By default, a listener on a loopback address accepts IP addresses, `localhost` and the hosts of the
-    /// [`client_urls`](Self::client_urls). Other listeners and a [`router`](Self::router) accept all hosts.
+    /// A malicious site can make its own name resolve to this server (DNS rebinding), and the [`cors`](Self::cors)
+    /// check then mistakes the site's pages for the server's own. So without a list, a listener refuses what such
+    /// a page could send. It accepts IP addresses, the hosts of the [`client_urls`](Self::client_urls), names that
+    /// nobody can register, such as `spinney` or `db.internal`, and any host from gRPC, mirrors and users who log in.
     ///
-    /// Set this if a browser can reach those without TLS. Otherwise a malicious site can make its own
-    /// name resolve to this server (DNS rebinding), and the [`cors`](Self::cors) check then mistakes the
-    /// site's pages for the server's own. A [`router`](Self::router) checks the host of all requests, with or
-    /// without TLS.
+    /// A [`router`](Self::router) cannot tell whether a request has used TLS. It accepts all hosts by default,
+    /// and applies a list to all requests. Set one if a browser can reach the router without TLS.
     ///
     /// ```
     /// use spinney::{Store, http::Server};
@@ -287,10 +288,12 @@ impl Server {
         }
 
         let api = Arc::new(self.api_router(&[]));
-        Router::new().fallback(move |request: Request<Body>| {
+        Router::new().fallback(move |mut request: Request<Body>| {
             let api = Arc::clone(&api);
             async move {
-                match api.refuse_host(&request, false) {
+                // Whether the request has come over TLS is unknown here, so only a list applies.
+                let refusal = if api.has_host_list() { api.refuse_host(&mut request) } else { None };
+                match refusal {
                     Some(refusal) => refusal,
                     None => api.handle(request, Load::Shared).await,
                 }
@@ -414,6 +417,7 @@ impl BoundServer {
             handler,
             heads: Pool::for_heads(&limits),
             sockets: OpenSockets::default(),
+            closings: ClosingLog::default(),
             #[cfg(feature = "v3")]
             streams: super::transport::http2::stream_permits(&limits),
             limits: Arc::new(limits),

@@ -17,6 +17,7 @@ mod go_json;
 mod guards;
 mod harness;
 mod history;
+mod hosts;
 #[cfg(unix)]
 mod manual;
 mod permissions;

@@ -140,7 +140,7 @@ pub(crate) struct Serve {
     #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", help_heading = "Clients")]
     pub(crate) cors: Option<String>,
     /// Host names and addresses by which clients without TLS may reach the server, separated by commas, or *
-    /// for all [default: on loopback, IP addresses, localhost and the hosts of the client URLs; otherwise all]
+    /// for all [default: IP addresses, advertised names, and private names such as db or db.internal]
     #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", help_heading = "Clients")]
     pub(crate) host_whitelist: Option<String>,
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off

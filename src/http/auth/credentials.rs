@@ -85,6 +85,11 @@ pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> S
     }
 }
 
+/// Whether a request with these headers claims to come from a user, and so is never treated as a guest.
+pub(in crate::http) fn has_credentials(headers: &HeaderMap) -> bool {
+    !matches!(credentials(headers), RequestCredentials::Absent)
+}
+
 fn credentials(headers: &HeaderMap) -> RequestCredentials {
     match headers.get(AUTHORIZATION).map(|value| value.as_bytes()) {
         None | Some(b"") => RequestCredentials::Absent,

@@ -29,17 +29,31 @@ mod registry;
 pub(in crate::http) mod token;
 pub(super) mod v2_routes;
 
+use axum::http::Request;
+
 use crate::base::problem::{HealthProblem, OPEN_TO_GUESTS, ProblemKind};
 pub(in crate::http) use access::{Requester, WriteRetries, hide_failed_condition};
 #[cfg(feature = "v3")]
 pub(in crate::http) use administration::{Administrator, RecordChanges, RecordContended};
-pub(in crate::http) use credentials::describe_sender;
+pub(in crate::http) use credentials::{describe_sender, has_credentials};
 pub(in crate::http) use permissions::{Access, Denial, EffectivePermissions};
 #[cfg(feature = "v3")]
 pub(in crate::http) use record::{ROOT, Role, User};
 #[cfg(feature = "v3")]
 pub(in crate::http) use registry::RecordKind;
 pub(in crate::http) use registry::{AUTH_DIRECTORY, Registry};
+
+/// Whether `request` can reach a key only with a valid password or token. Credentials alone do not show that,
+/// because they are ignored while authentication is off.
+pub(super) fn depends_on_login<B>(store: &crate::store::Store, request: &Request<B>) -> bool {
+    let guest = EffectivePermissions::decide(permissions::Principal::Anonymous, Registry::current(store));
+    if guest.is_unchecked() {
+        return false;
+    }
+    let has_guests = guest.allows_any(Access::Read) || guest.allows_any(Access::Write);
+    let is_login = matches!(request.uri().path(), "/v3/auth/authenticate" | "/v3beta/auth/authenticate");
+    !has_guests || is_login || has_credentials(request.headers())
+}
 
 /// Returns a warning if authentication is enabled, but requests without credentials may still write all keys.
 pub(super) fn guest_warning(store: &crate::store::Store) -> Option<HealthProblem> {

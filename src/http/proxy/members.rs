@@ -23,6 +23,7 @@ use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
 use crate::http::shedding;
+use crate::http::transport::hosts::HOST_CHECKED;
 use crate::http::transport::response::{X_ETCD_CLUSTER_ID, X_SPINNEY_LEFT_BEHIND};
 use crate::tls::proxy::ProxyTls;
 
@@ -289,6 +290,13 @@ impl Members {
         self.send(RequestKind::Read, request).await
     }
 
+    /// Asks a member whether authentication is enabled. Returns `None` if none tells.
+    pub(super) async fn has_authentication(&self) -> Option<bool> {
+        let response = self.send(RequestKind::Read, || get("/v2/auth/enable")).await.ok()?;
+        let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await.ok()?;
+        serde_json::from_slice::<serde_json::Value>(&body.to_bytes()).ok()?["enabled"].as_bool()
+    }
+
     /// Refreshes the member list periodically and whenever a member fails, until it is cancelled. Does
     /// nothing if the refresh interval is zero.
     pub(super) async fn keep_updated(self: Arc<Self>) {
@@ -374,9 +382,11 @@ impl Members {
     }
 }
 
+/// Creates a request of the proxy itself, which may use any name of a member.
 fn get(path: &'static str) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = Uri::from_static(path);
+    request.headers_mut().insert(HOST_CHECKED, HeaderValue::from_static("1"));
     request
 }
 

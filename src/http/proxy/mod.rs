@@ -39,11 +39,12 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio::sync::watch;
 
+use super::auth::has_credentials;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::server::BoundServer;
 use super::transport::busy_poll::Load;
 use super::transport::connection::{Handler, HandlerFuture};
-use super::transport::hosts::{HOST_CHECKED, HostWhitelist};
+use super::transport::hosts::{HOST_CHECKED, HostWhitelist, RefusedHost};
 use super::transport::limits::Limits;
 use super::transport::listener::Listener;
 use super::transport::memory::MemoryBudget;
@@ -151,8 +152,14 @@ impl Handler for Proxy {
         Box::pin(self.handle_request(request))
     }
 
-    fn refuse_host(&self, request: &Request<Body>, is_loopback: bool) -> Option<ApiResponse> {
-        self.hosts.refusal(request, is_loopback, || "--host-whitelist".to_owned())
+    fn refuse_host(&self, request: &mut Request<Body>) -> Option<ApiResponse> {
+        let refused = self.hosts.check(request).err()?;
+        if refused.has_list() || !has_credentials(request.headers()) {
+            return Some(refused.response("--host-whitelist"));
+        }
+        // Credentials count only if the cluster verifies them, which `respond` finds out.
+        request.extensions_mut().insert(refused);
+        None
     }
 }
 
@@ -182,6 +189,16 @@ impl Proxy {
                 StatusCode::LOOP_DETECTED,
                 "httpproxy: the request has passed this proxy before",
             );
+        }
+        if let Some(refused) = parts.extensions.get::<RefusedHost>() {
+            match self.members.has_authentication().await {
+                Some(true) => {}
+                Some(false) => return refused.response("--host-whitelist"),
+                None => {
+                    let message = "httpproxy: no endpoint tells whether authentication is enabled";
+                    return response::message(StatusCode::SERVICE_UNAVAILABLE, message);
+                }
+            }
         }
         if v3::has_path(parts.uri.path().as_bytes()) {
             let message = "a proxy does not forward the v3 API: use the client URLs of the members";

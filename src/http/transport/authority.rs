@@ -1,14 +1,14 @@
-//! Accepts HTTP/2 requests whose `:authority` is not a valid host. Go's server accepts them, but hyper does
+//! Accepts HTTP/2 requests whose `:authority` is not a valid host. Go's server accepts them, but h2 does
 //! not.
 //!
 //! etcd's Go clients send `http://host:port` (3.4), `#initially=[…]` (3.5.0), or the path of a socket as the
 //! authority. gRPC's C core, which Python and C++ use, sends its whole list of endpoints, or the
-//! percent-encoded path of a socket. This filter overwrites such a value with [`FILLER`] bytes before hyper
+//! percent-encoded path of a socket. This filter overwrites such a value with [`FILLER`] bytes before h2
 //! reads it.
 //!
 //! HTTP/2 compresses headers with HPACK, in which both sides keep a size-limited table of recent header
 //! fields. The replacement is no longer than the original, so every entry of the client's table is still in
-//! hyper's table, at the same index. If the first request of a connection needs no replacement, the rest of
+//! h2's table, at the same index. If the first request of a connection needs no replacement, the rest of
 //! the connection is not filtered.
 
 use std::borrow::Cow;
@@ -27,7 +27,7 @@ const PREFACE_BYTES: usize = 24;
 /// Size of the header at the start of each HTTP/2 frame.
 const HEAD_BYTES: usize = 9;
 
-/// Maximum size of a frame, including its header. hyper rejects a larger frame, so the filter does not wait
+/// Maximum size of a frame, including its header. h2 rejects a larger frame, so the filter does not wait
 /// for all of it to arrive.
 const FRAME_BYTES_MAX: usize = HEAD_BYTES + (16 << 10);
 
@@ -40,7 +40,7 @@ const PADDING_OR_PRIORITY: u8 = 0x28;
 
 /// Scans the input of one HTTP/2 connection, and overwrites invalid `:authority` values.
 pub(super) struct AuthorityFilter {
-    /// Offset of the first frame that has not been examined, within the input that hyper has not read yet. It
+    /// Offset of the first frame that has not been examined, within the input that h2 has not read yet. It
     /// is past the end of that input if the previous frame has only partly arrived.
     pub(super) next_frame: usize,
     has_overwritten: bool,

@@ -8,8 +8,11 @@
 //!   buffer stays small.
 //! - **While a response waits for events**, the stream detects when the client closes its sending side; see
 //!   [`WaitingBody`](super::waiting::WaitingBody).
+//! - **HTTP/2 is read in turns.** h2 would otherwise decode a whole burst of frames before any of them is
+//!   handled, and would keep the memory for them until the connection closes.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -22,6 +25,7 @@ use tokio::time::{Sleep, sleep};
 #[cfg(feature = "v3")]
 use super::authority::AuthorityFilter;
 use super::chunks::{CHUNK_BYTES, wake_after_other_tasks};
+use super::closings::{Cause, ClosingLog};
 use super::limits::Limits;
 use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
 use super::open_sockets::ClientSocket;
@@ -35,6 +39,10 @@ const LINGER_BYTES_MAX: usize = 64 << 20;
 
 /// Number of bytes that the stream reads before hyper asks for them.
 const READ_AHEAD_BYTES: usize = 1024;
+
+/// An HTTP/2 connection lets the tasks of its streams run after it has read this many bytes.
+#[cfg(feature = "v3")]
+const TURN_BYTES_MAX: usize = 16 << 10;
 
 /// Bytes that end a request head and make it invalid. They are fed to hyper to make it reject the request.
 const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
@@ -67,9 +75,18 @@ pub(crate) struct ConnectionState {
     /// Whether the connection has stopped carrying HTTP/1, because a response had status 101 or the client
     /// speaks HTTP/2.
     is_upgraded: AtomicBool,
+    /// Number of bytes that h2 has read in the current turn.
+    #[cfg(feature = "v3")]
+    turn_bytes: AtomicUsize,
 }
 
 impl ConnectionState {
+    /// Lets h2 read again. Call this once each time that the connection's task runs.
+    #[cfg(feature = "v3")]
+    pub(super) fn begin_turn(&self) {
+        self.turn_bytes.store(0, Ordering::Relaxed);
+    }
+
     pub(crate) fn begin_request(&self, has_body: bool) {
         self.requests.store(self.requests() + 1, Ordering::Relaxed);
         self.is_body_unread.store(has_body, Ordering::Relaxed);
@@ -148,11 +165,15 @@ pub(crate) struct ClientStream {
     stream: WriteTimeout<ClientSocket>,
     state: Arc<ConnectionState>,
     limits: Arc<Limits>,
+    address: Option<IpAddr>,
+    closings: ClosingLog,
     head: HeadMemory,
     /// Parser of the current request line.
     line: RequestLine,
     #[cfg(feature = "v3")]
     filter: Option<AuthorityFilter>,
+    #[cfg(feature = "v3")]
+    is_http2: bool,
     /// How many requests hyper had parsed when the current request head began to arrive. `None` between
     /// requests.
     requests_before: Option<u64>,
@@ -209,11 +230,15 @@ impl ClientStream {
         state: Arc<ConnectionState>,
         limits: Arc<Limits>,
         heads: Pool,
+        address: Option<IpAddr>,
+        closings: ClosingLog,
     ) -> Self {
         Self {
             stream: WriteTimeout::new(stream, limits.write_timeout),
             state,
             limits,
+            address,
+            closings,
             head: HeadMemory {
                 pool: heads,
                 reservation: Reservation::default(),
@@ -224,6 +249,8 @@ impl ClientStream {
             line: RequestLine::default(),
             #[cfg(feature = "v3")]
             filter: None,
+            #[cfg(feature = "v3")]
+            is_http2: false,
             requests_before: None,
             received: Vec::new(),
             error_response: Vec::new(),
@@ -244,12 +271,51 @@ impl ClientStream {
             }
         }
 
-        let is_http2 = self.received.starts_with(start);
-        if is_http2 {
+        self.is_http2 = self.received.starts_with(start);
+        if self.is_http2 {
             self.filter = Some(AuthorityFilter::NEW);
             self.state.set_upgraded();
         }
-        is_http2
+        self.is_http2
+    }
+
+    /// Reads the input of an HTTP/2 connection, unless its turn is over.
+    #[cfg(feature = "v3")]
+    fn poll_turn(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.state.turn_bytes.load(Ordering::Relaxed) >= TURN_BYTES_MAX {
+            wake_after_other_tasks(context);
+            return Poll::Pending;
+        }
+        let before = buffer.filled().len();
+        ready!(self.poll_filtered(context, buffer))?;
+        self.state.turn_bytes.fetch_add(buffer.filled().len() - before, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads input. While the authority filter is active, passes on only what the filter has examined.
+    #[cfg(feature = "v3")]
+    fn poll_filtered(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        while let Some(filter) = &mut self.filter {
+            if !filter.examine(&mut self.received) {
+                self.filter = None;
+            } else if let count @ 1.. = filter.next_frame.min(self.received.len()).min(buffer.remaining()) {
+                filter.next_frame -= count;
+                buffer.put_slice(self.received.drain(..count).as_slice());
+                return Poll::Ready(Ok(()));
+            } else if !ready!(self.poll_read_ahead(context)) {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        self.poll_input(context, buffer)
+    }
+
+    /// Reads the input that was read ahead, or else from the socket.
+    fn poll_input(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.received.is_empty() {
+            return self.poll_socket(context, buffer);
+        }
+        self.fill(buffer);
+        Poll::Ready(Ok(()))
     }
 
     /// Reads input into `received` before hyper asks for it. Returns `false` at the end of the input, or if
@@ -299,9 +365,11 @@ impl ClientStream {
     fn replace_error(&mut self, output: &[u8]) -> bool {
         // If hyper responds although the number of requests has not grown, it failed to parse the head.
         if self.requests_before == Some(self.state.requests())
-            && let Some(response) = error_response(output, &self.limits, self.head.is_refused)
+            && let Some(reason) = refusal_reason(output, &self.limits, self.head.is_refused)
         {
-            self.error_response = response;
+            let logged = format_args!("the head of its request is refused with {}", reason.trim_end());
+            self.closings.report(self.address, Cause::RefusedHead, logged);
+            self.error_response = error_response(&reason);
             self.has_failed = true;
             return true;
         }
@@ -362,10 +430,10 @@ impl ClientStream {
     }
 }
 
-/// Builds a response with an explanation to replace `output`, hyper's bare response to an invalid request
+/// Returns the status and an explanation for `output`, hyper's bare response to an invalid request
 /// head. `is_refused` means that the head was rejected for lack of memory. Returns `None` unless `output` has
 /// status 400, 414 or 431.
-fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Vec<u8>> {
+fn refusal_reason(output: &[u8], limits: &Limits, is_refused: bool) -> Option<String> {
     // The status code follows `HTTP/1.1` and a space.
     let reason = match output.get(9..12)? {
         b"400" if is_refused => {
@@ -381,13 +449,17 @@ fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Ve
         ),
         _ => return None,
     };
+    Some(reason)
+}
 
+/// Builds the response for the result of [`refusal_reason`].
+fn error_response(reason: &str) -> Vec<u8> {
     let status = reason.split([':', '\n']).next().unwrap_or_default();
     let length = reason.len();
     let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{reason}"
     );
-    Some(response.into_bytes())
+    response.into_bytes()
 }
 
 impl AsyncRead for ClientStream {
@@ -398,26 +470,13 @@ impl AsyncRead for ClientStream {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
 
-        // While the HTTP/2 authority filter is active, pass on only input that it has examined.
         #[cfg(feature = "v3")]
-        while let Some(filter) = &mut this.filter {
-            if !filter.examine(&mut this.received) {
-                this.filter = None;
-            } else if let count @ 1.. = filter.next_frame.min(this.received.len()).min(buffer.remaining()) {
-                filter.next_frame -= count;
-                buffer.put_slice(this.received.drain(..count).as_slice());
-                return Poll::Ready(Ok(()));
-            } else if !ready!(this.poll_read_ahead(context)) {
-                return Poll::Ready(Ok(()));
-            }
+        if this.is_http2 {
+            return this.poll_turn(context, buffer);
         }
 
         let before = buffer.filled().len();
-        if this.received.is_empty() {
-            ready!(this.poll_socket(context, buffer))?;
-        } else {
-            this.fill(buffer);
-        }
+        ready!(this.poll_input(context, buffer))?;
         if this.state.is_upgraded.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
         }
@@ -501,6 +560,9 @@ impl AsyncWrite for ClientStream {
 
 impl Drop for ClientStream {
     fn drop(&mut self) {
+        if self.stream.has_timed_out() {
+            self.closings.report_stall(self.address, self.limits.write_timeout);
+        }
         if self.state.is_aborted.load(Ordering::Relaxed) {
             self.stream.get_ref().reset();
         }

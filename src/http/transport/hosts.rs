@@ -6,11 +6,16 @@
 //!
 //! Requests over TLS need no check, because the browser rejects the server's certificate for that name.
 //! Neither do requests over a Unix socket, which no browser can reach.
+//!
+//! A list of hosts applies to all other requests, as in etcd. Without a list, a request is refused only if the
+//! page of a foreign site could have sent it. The handlers accept a few more of those: see
+//! [`RefusedHost::has_list`].
 
+use std::fmt;
 use std::net::IpAddr;
 
-use axum::http::header::{HOST, HeaderName};
-use axum::http::{Request, StatusCode};
+use axum::http::header::{CONTENT_TYPE, HOST, HeaderName, UPGRADE};
+use axum::http::{Request, StatusCode, Version};
 
 use super::response::{self, ApiResponse};
 use crate::base::model::url::UrlParts;
@@ -19,15 +24,20 @@ use crate::base::model::url::UrlParts;
 /// let a page set a header that begins with `Sec-`.
 pub(crate) const HOST_CHECKED: HeaderName = HeaderName::from_static("sec-spinney-host-checked");
 
+/// The start of the header `Upgrade` of a mirror, in all versions of its protocol.
+const MIRROR_UPGRADE: &str = "spinney-mirror/";
+
+/// Domains of private networks, below which nobody can register a name. `svc` is that of Kubernetes.
+const PRIVATE_DOMAINS: [&str; 10] =
+    ["localhost", "local", "localdomain", "internal", "home.arpa", "home", "corp", "lan", "svc", "consul"];
+
 /// Error messages truncate a host name to this length. No DNS name is longer.
 const SHOWN_CHARACTERS_MAX: usize = 253;
 
 /// The hosts that requests may name. Hosts are stored without ports and brackets.
-///
-/// Without a list, only loopback listeners check the host, because the names of other listeners are not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostWhitelist {
-    /// The hosts that the operator has listed. They apply to all listeners. As in etcd, `*` accepts all hosts.
+    /// The hosts that the operator has listed. As in etcd, `*` accepts all hosts.
     listed: Vec<String>,
     /// The hosts in the server's own URLs.
     own: Vec<String>,
@@ -43,7 +53,7 @@ impl HostWhitelist {
     /// Adds the URLs that the server listens on or advertises. Their hosts are accepted unless there is a list.
     pub(crate) fn with_own_urls(mut self, urls: impl IntoIterator<Item = impl ToString>) -> Self {
         for url in urls {
-            self.own.push(without_port(UrlParts::of(&url.to_string()).address).to_owned());
+            self.own.push(host_of(&url.to_string()).to_owned());
         }
         self
     }
@@ -62,46 +72,91 @@ impl HostWhitelist {
         }
     }
 
-    /// Returns a response with status 421, as etcd does, if the request names a host that is not allowed.
-    /// `is_loopback` tells whether its listener is bound to a loopback address. `option` returns the name of
-    /// the flag or option that configures this list, for the error message.
-    pub(crate) fn refusal<B>(
-        &self,
-        request: &Request<B>,
-        is_loopback: bool,
-        option: impl FnOnce() -> String,
-    ) -> Option<ApiResponse> {
+    pub(crate) fn has_list(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    /// Checks the host that `request` names.
+    pub(crate) fn check<B>(&self, request: &Request<B>) -> Result<(), RefusedHost> {
         // If the request line contains an absolute URL, its host overrides the `Host` header (RFC 9112,
         // section 3.2.2).
         let header = || request.headers().get(HOST)?.to_str().ok();
         let host = without_port(request.uri().host().or_else(header).unwrap_or_default());
-        let is_in =
-            |hosts: &[String]| hosts.iter().any(|known| known == "*" || known.eq_ignore_ascii_case(host));
-        let is_allowed = if self.listed.is_empty() {
-            !is_loopback
-                || is_in(&self.own)
-                || cannot_be_rebound(host)
-                || request.headers().contains_key(HOST_CHECKED)
-        } else {
-            is_in(&self.listed)
-        };
-        if is_allowed {
-            return None;
-        }
+        let is_in = |hosts: &[String]| hosts.iter().any(|known| known == "*" || is_same_host(known, host));
 
-        let message = format!(
-            "the host \"{host:.SHOWN_CHARACTERS_MAX$}\" is refused, to prevent DNS rebinding: use a listed name or \
-             TLS, or add the host to {}\n",
-            option()
-        );
-        Some(response::error_text(StatusCode::MISDIRECTED_REQUEST, message))
+        let has_list = self.has_list();
+        let is_allowed = if has_list {
+            is_in(&self.listed)
+        } else {
+            cannot_be_rebound(host) || is_in(&self.own) || cannot_be_from_page(request)
+        };
+        if is_allowed { Ok(()) } else { Err(RefusedHost { host: host.to_owned(), has_list }) }
     }
 }
 
-/// Whether no foreign site can have the name `host`. It is empty if the client has sent none, which no browser does.
+/// A host that the [`HostWhitelist`] does not accept.
+#[derive(Clone, Debug)]
+pub(crate) struct RefusedHost {
+    host: String,
+    has_list: bool,
+}
+
+impl RefusedHost {
+    /// Whether the operator's list excludes the host, which is final. Otherwise a handler may still accept the
+    /// request, if the cluster advertises the host, or if authentication protects the data.
+    pub(crate) fn has_list(&self) -> bool {
+        self.has_list
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn is_host_of(&self, url: &str) -> bool {
+        is_same_host(host_of(url), &self.host)
+    }
+
+    /// Returns a response with status 421, as etcd does. `option` is the flag or option that sets the list.
+    pub(crate) fn response(&self, option: impl fmt::Display) -> ApiResponse {
+        let advice = if self.has_list {
+            "use a listed name or TLS, or add the host to"
+        } else {
+            "use an IP address, an advertised name or TLS, or list all hosts that clients use in"
+        };
+        let host = &self.host;
+        let message = format!(
+            "the host \"{host:.SHOWN_CHARACTERS_MAX$}\" is refused, to prevent DNS rebinding: {advice} {option}\n"
+        );
+        response::error_text(StatusCode::MISDIRECTED_REQUEST, message)
+    }
+}
+
+/// Whether no foreign site can have the name `host`. That includes a name without a dot, and the empty name of
+/// a client that has sent none, which no browser does.
 fn cannot_be_rebound(host: &str) -> bool {
-    let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
-    host.is_empty() || host.parse::<IpAddr>().is_ok() || last_label.eq_ignore_ascii_case("localhost")
+    let name = host.trim_end_matches('.');
+    let is_below = |domain: &&str| {
+        let split = name.len().checked_sub(domain.len()).and_then(|at| name.split_at_checked(at));
+        split.is_some_and(|(start, end)| start.ends_with('.') && end.eq_ignore_ascii_case(domain))
+    };
+    !name.contains('.') || host.parse::<IpAddr>().is_ok() || PRIVATE_DOMAINS.iter().any(is_below)
+}
+
+/// Whether `request` has a feature that browsers do not let a page send. `User-Agent` and `Authorization` are no
+/// such features.
+fn cannot_be_from_page<B>(request: &Request<B>) -> bool {
+    let has = |name, start: &[u8]| {
+        request.headers().get(name).is_some_and(|value| value.as_bytes().starts_with(start))
+    };
+    // Browsers speak HTTP/2 only over TLS.
+    let is_grpc = request.version() == Version::HTTP_2 && has(CONTENT_TYPE, b"application/grpc");
+    let is_mirror = has(UPGRADE, MIRROR_UPGRADE.as_bytes());
+    is_grpc || is_mirror || request.headers().contains_key(HOST_CHECKED)
+}
+
+fn is_same_host(one: &str, other: &str) -> bool {
+    one.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.'))
+}
+
+fn host_of(url: &str) -> &str {
+    without_port(UrlParts::of(url).address)
 }
 
 /// Returns the host of `host`, `host:port`, `[address]`, `[address]:port` or a bare IPv6 address.
@@ -124,7 +179,7 @@ mod tests {
 
     fn accepts(list: &[&str], target: &str, host: Option<&str>) -> bool {
         let request = host.iter().fold(Request::get(target), |request, host| request.header(HOST, *host));
-        HostWhitelist::new(list).refusal(&request.body(()).unwrap(), false, String::new).is_none()
+        HostWhitelist::new(list).check(&request.body(()).unwrap()).is_ok()
     }
 
     #[test]
@@ -144,24 +199,15 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_list_or_a_star_accepts_all_hosts() {
-        assert!(accepts(&[], "/", Some("a")) && accepts(&["b", "*"], "/", None));
+    fn a_mirror_may_name_any_host() {
+        let request =
+            Request::get("http://other.example/").header(UPGRADE, crate::engine::mirror::protocol::UPGRADE);
+        assert!(HostWhitelist::default().check(&request.body(()).unwrap()).is_ok());
     }
 
     #[test]
-    fn without_a_list_a_loopback_listener_accepts_only_names_that_no_foreign_site_can_have() {
-        let hosts = HostWhitelist::default().with_own_urls(["http://db.example:2379"]);
-        let accepts = |host: &str| {
-            hosts
-                .refusal(&Request::get("/").header(HOST, host).body(()).unwrap(), true, String::new)
-                .is_none()
-        };
-        for host in ["", "LocalHost.:1", "app.localhost", "10.0.0.1:1", "[::1]:1", "DB.example"] {
-            assert!(accepts(host), "{host}");
-        }
-        for host in ["other", "other.example", "localhost.example", "127.0.0.1.example", "a.db.example"] {
-            assert!(!accepts(host), "{host}");
-        }
+    fn a_star_accepts_all_hosts() {
+        assert!(accepts(&["b", "*"], "/", Some("a.example")) && accepts(&["b", "*"], "/", None));
     }
 
     #[cfg(feature = "cli")]

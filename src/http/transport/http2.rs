@@ -2,7 +2,7 @@
 //! without TLS.
 //!
 //! ```text
-//!   ClientStream ─► hyper ─► a task for each stream ─► handler ─► TimedBody or EventBody
+//!   ClientStream ─► h2 ─► a task for each stream ─► handler ─► TimedBody or EventBody
 //! ```
 //! HTTP/2 lets a client open many streams, and stop reading any one of them. Three rules ensure that
 //! [`Limits`] still bound the server's memory:
@@ -12,6 +12,8 @@
 //! - A connection is closed if a chunk of an ordinary response stays unsent for [`Limits::write_timeout`].
 //! - A connection without streams is closed after [`Limits::head_timeout`].
 //!
+//! Unread request data is bounded by flow control: see [`http2_stream`].
+//!
 //! Both timeouts are checked periodically, so they can take up to twice as long to fire.
 //!
 //! A response that waits for events may stay unread indefinitely, as in etcd. etcd's Go client does not
@@ -20,19 +22,18 @@
 //! client reads. The exception is a response that [`HoldsSharedMemory`].
 
 use std::collections::BTreeSet;
-use std::pin::{Pin, pin};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{CONNECTION, HOST};
+use axum::http::header::HOST;
 use axum::http::{Method, Request, StatusCode};
+use h2::RecvStream;
+use h2::server::{Builder, Connection, SendResponse};
 use http_body::{Body as HttpBody, Frame};
-use hyper::body::Incoming;
-use hyper::server::conn::http2::Builder;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -40,8 +41,10 @@ use tokio::time::{sleep, timeout};
 
 use super::authority::FILLER;
 use super::busy_poll::Load;
-use super::client_stream::ClientStream;
+use super::client_stream::{ClientStream, ConnectionState};
+use super::closings::Cause;
 use super::connection::{CertificateUser, Client, ServerContext, Shutdown, WorkerThread, wait_for_stop};
+use super::http2_stream;
 use super::limits::Limits;
 use super::memory::{GuardedBytes, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
@@ -53,13 +56,16 @@ use super::wake_batch::WakeBatch;
 /// watch, and a client at the limit holds back its further calls.
 const STREAMS_MAX: u32 = 4096;
 
-/// Maximum number of streams that a client may reset before the server has accepted them. Beyond that, the
-/// connection is closed.
-const RESETS_MAX: usize = 1024;
-
-/// The flow-control window of a stream: how much request data may be unread. The connection's window is four
-/// times as large, so that one unread stream does not block the others.
+/// The flow-control window of a stream: how much request data may be unread.
 const WINDOW_BYTES: u32 = 128 << 10;
+
+/// The window of a connection is larger, so that one unread stream does not block the others.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * WINDOW_BYTES;
+
+/// h2 counts 256 bytes for each small frame that no stream has taken yet, and closes the connection above this
+/// sum. It admits a whole window of gRPC's smallest messages, which have 5 bytes, so flow control stops a gRPC
+/// client first. Far fewer frames wait in practice, because a connection reads in turns.
+const SMALL_FRAMES_BYTES_MAX: usize = CONNECTION_WINDOW_BYTES as usize / 5 * 256;
 
 /// Maximum size of the chunks into which a response body is cut.
 pub(crate) const CHUNK_BYTES: usize = 128 << 10;
@@ -75,12 +81,11 @@ pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
 pub(super) async fn serve(
     stream: ClientStream,
     client: Client,
-    is_loopback: bool,
     user: Option<CertificateUser>,
     context: ServerContext,
     thread: Option<WorkerThread>,
 ) {
-    let ServerContext { handler, limits, streams, mut stopped, .. } = context;
+    let ServerContext { handler, limits, streams, closings, mut stopped, .. } = context;
     if !handler.accepts_http2().await {
         return;
     }
@@ -89,14 +94,14 @@ pub(super) async fn serve(
     let shutdown = Shutdown(stopped.clone());
     let activity = Arc::<ConnectionActivity>::default();
     let (busy_poll, wake_batch) = thread.unzip();
-    let tasks = StreamTasks { set: Arc::default(), wake_batch };
+    let tasks = StreamTasks { set: Mutex::default(), wake_batch };
     let busy_poll = busy_poll.map(|busy_poll| (busy_poll.new_connection(), busy_poll));
 
     // Each request holds a clone of this `Arc` while it is handled, so its reference count reveals concurrent
     // requests.
     let handling = Arc::new(());
-    let service = service_fn(|request: Request<Incoming>| {
-        let request = adapt(request, &client, user.as_ref(), &shutdown);
+    let handle = |request: Request<Body>| {
+        let mut request = adapt(request, &client, user.as_ref(), &shutdown);
         let handler = Arc::clone(&handler);
         let busy_poll = busy_poll.clone();
         let shutdown = shutdown.clone();
@@ -107,19 +112,14 @@ pub(super) async fn serve(
         // A host that `AuthorityFilter` has overwritten cannot come from a browser, so it needs no check.
         let is_overwritten = request.uri().host().is_some_and(|host| host.bytes().all(|byte| byte == FILLER));
         let checks_host = !is_tls && client.address.is_some() && !is_overwritten;
-        // Neither can gRPC, whose clients name their first endpoint at all members. So only a list applies to it.
-        let is_grpc = request
-            .headers()
-            .get("content-type")
-            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         activity.requests.fetch_add(1, Ordering::Relaxed);
 
         async move {
             let Ok(permit) = permit else {
-                return Ok(response::message(
+                return response::message(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "too many requests are in progress",
-                ));
+                );
             };
 
             // For busy polling, concurrent requests count as different clients. This request is alone if only
@@ -130,8 +130,7 @@ pub(super) async fn serve(
             });
 
             let is_head = request.method() == Method::HEAD;
-            let refusal =
-                if checks_host { handler.refuse_host(&request, is_loopback && !is_grpc) } else { None };
+            let refusal = if checks_host { handler.refuse_host(&mut request) } else { None };
             let response = match refusal {
                 Some(refusal) => refusal,
                 None => handler.handle(request, load).await,
@@ -140,40 +139,86 @@ pub(super) async fn serve(
                 busy_poll.on_response();
             }
             let response = response.map(|body| if is_head { Body::empty() } else { body });
-            Ok::<_, !>(wrap_body(response, activity, permit, shutdown))
+            wrap_body(response, activity, permit, shutdown)
         }
-    });
+    };
+    let start = |request, responder| tasks.spawn(http2_stream::serve(request, responder, &handle));
 
-    let connection = Builder::new(tasks.clone())
-        .max_concurrent_streams(limits.streams.clamp(1, STREAMS_MAX))
-        .max_pending_accept_reset_streams(RESETS_MAX)
-        .max_header_list_size(limits.head_bytes.min(SMALL_BYTES_MAX) as u32)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(4 * WINDOW_BYTES)
-        .max_send_buf_size(CHUNK_BYTES / 4)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = pin!(connection);
+    let report = |error: h2::Error| {
+        // Any other error means that the client has closed the connection, or has stopped reading.
+        if error.is_library() {
+            closings.report(
+                client.address,
+                Cause::Http2,
+                format_args!("it has broken the rules of HTTP/2: {error}"),
+            );
+        }
+    };
+
+    let handshake = tokio::select! {
+        handshake = builder(&limits).handshake(stream) => handshake,
+        () = sleep(limits.head_timeout) => return,
+        () = wait_for_stop(&mut stopped) => return,
+    };
+    let Ok(mut connection) = handshake.map_err(report) else { return };
 
     // A stalled connection is simply dropped. If it is idle or the server stops, it is shut down cleanly.
     let is_open = tokio::select! {
-        _ = connection.as_mut() => false,
-        () = activity.stalled(&limits) => false,
+        result = accept_streams(&mut connection, &client.connection, &start) => {
+            result.unwrap_or_else(report);
+            false
+        }
+        () = activity.stalled(&limits) => {
+            closings.report_stall(client.address, limits.write_timeout);
+            false
+        }
         () = activity.idle(&limits, &tasks) => true,
         () = wait_for_stop(&mut stopped) => true,
     };
     if is_open {
-        connection.as_mut().graceful_shutdown();
-        let _ = timeout(limits.stop_timeout, connection).await;
+        connection.graceful_shutdown();
+        let _ =
+            timeout(limits.stop_timeout, accept_streams(&mut connection, &client.connection, &start)).await;
     }
 
     let mut set = std::mem::take(&mut *tasks.set.lock());
     set.shutdown().await;
 }
 
+fn builder(limits: &Limits) -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .max_concurrent_streams(limits.streams.clamp(1, STREAMS_MAX))
+        // A client may cancel all its calls at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_header_list_size(limits.head_bytes.min(SMALL_BYTES_MAX) as u32)
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
+        .max_send_buffer_size(CHUNK_BYTES / 4);
+    builder
+}
+
+/// Drives `connection` until it closes, and passes each new stream to `start`.
+async fn accept_streams(
+    connection: &mut Connection<ClientStream, Bytes>,
+    state: &ConnectionState,
+    start: impl Fn(Request<RecvStream>, SendResponse<Bytes>),
+) -> Result<(), h2::Error> {
+    poll_fn(move |context| {
+        state.begin_turn();
+        while let Some((request, responder)) = ready!(connection.poll_accept(context)?) {
+            start(request, responder);
+        }
+        Poll::Ready(Ok(()))
+    })
+    .await
+}
+
 /// Adds the `Host` header and the extensions to an HTTP/2 request, so that handlers can treat it like an
 /// HTTP/1 request.
 fn adapt(
-    request: Request<Incoming>,
+    request: Request<Body>,
     client: &Client,
     user: Option<&CertificateUser>,
     shutdown: &Shutdown,
@@ -187,13 +232,12 @@ fn adapt(
     if let Some(user) = user {
         parts.extensions.insert(user.clone());
     }
-    Request::from_parts(parts, Body::new(body))
+    Request::from_parts(parts, body)
 }
 
-/// The executor on which hyper spawns a task for each stream of one connection.
-#[derive(Clone)]
+/// The tasks that serve the streams of one connection.
 struct StreamTasks {
-    set: Arc<Mutex<JoinSet<()>>>,
+    set: Mutex<JoinSet<()>>,
     wake_batch: Option<Arc<WakeBatch>>,
 }
 
@@ -204,10 +248,8 @@ impl StreamTasks {
         while set.try_join_next().is_some() {}
         set
     }
-}
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamTasks {
-    fn execute(&self, task: F) {
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         match &self.wake_batch {
             Some(wake_batch) => self.running().spawn(Arc::clone(wake_batch).wrap(task)),
             None => self.running().spawn(task),
@@ -282,7 +324,6 @@ fn wrap_body(
     permit: OwnedSemaphorePermit,
     shutdown: Shutdown,
 ) -> ApiResponse {
-    response.headers_mut().remove(CONNECTION);
     let waits = response.extensions().get::<WaitsForEvents>().is_some();
     if waits {
         response = response.map(|body| Body::new(EventBody { body, stop: Box::pin(shutdown.begun()) }));
@@ -307,11 +348,11 @@ struct TimedBody {
     activity: Arc<ConnectionActivity>,
     /// `None` if the response waits for events. It then has no ticket between two events.
     permit: Option<StreamPermit>,
-    /// The part of the inner body's latest frame that has not been passed to hyper yet.
+    /// The part of the inner body's latest frame that has not been passed to h2 yet.
     rest: Bytes,
     chunk_bytes: usize,
-    /// The ticket that marks the next chunk as unsent. It is created in advance, because hyper does not poll
-    /// a body whose client reads nothing, and that stall must be detected too.
+    /// The ticket that marks the next chunk as unsent. It is created in advance, because a body is not polled
+    /// while its client reads nothing, and that stall must be detected too.
     next: Option<SendTicket>,
 }
 

@@ -65,7 +65,6 @@ enum Socket {
 /// A listener that is registered with a runtime.
 pub(crate) struct BoundListener {
     socket: BoundSocket,
-    is_loopback: bool,
     protocol: Protocol,
 }
 
@@ -86,8 +85,6 @@ pub(crate) struct AcceptedConnection {
     pub(crate) stream: TcpStream,
     /// The client's IP address. `None` if it connected through a Unix socket.
     pub(crate) address: Option<IpAddr>,
-    /// Whether the listener is bound to a loopback address.
-    pub(crate) is_loopback: bool,
     pub(crate) protocol: Protocol,
     pub(crate) _permit: OwnedSemaphorePermit,
 }
@@ -143,7 +140,6 @@ impl Listener {
 
     /// Registers the socket with the current runtime.
     pub(crate) fn bind(self) -> io::Result<BoundListener> {
-        let is_loopback = self.address()?.is_some_and(|address| address.ip().to_canonical().is_loopback());
         let socket = match self.socket {
             Socket::Tcp(socket) => {
                 widen_backlog(&socket);
@@ -157,7 +153,7 @@ impl Listener {
                 BoundSocket::Unix { _file, listener: socket.try_into()? }
             }
         };
-        Ok(BoundListener { socket, is_loopback, protocol: self.protocol })
+        Ok(BoundListener { socket, protocol: self.protocol })
     }
 }
 
@@ -186,7 +182,7 @@ impl AcceptedConnection {
     /// Creates a connection without TLS and with a permit of its own.
     pub(crate) fn for_test(stream: TcpStream) -> Self {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("the semaphore has a permit");
-        Self { stream, address: None, is_loopback: false, protocol: Protocol::Plain, _permit: permit }
+        Self { stream, address: None, protocol: Protocol::Plain, _permit: permit }
     }
 }
 
@@ -223,18 +219,17 @@ async fn accept(
             (listener.socket.accept().await, permit)
         };
         tokio::select! {
-                   biased;
-                   () = wait_for_stop(&mut stopped) => return,
-                   (accepted, permit) = accepted => match accepted {
-                       Ok((stream, address)) => {
-                           let protocol = listener.protocol.clone();
-        let is_loopback = listener.is_loopback;
-                           workers.assign(AcceptedConnection { stream, address, is_loopback, protocol, _permit: permit });
-                       }
-                       Err(error) if is_connection_error(&error) => {}
-                       Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
-                   },
-               }
+            biased;
+            () = wait_for_stop(&mut stopped) => return,
+            (accepted, permit) = accepted => match accepted {
+                Ok((stream, address)) => {
+                    let protocol = listener.protocol.clone();
+                    workers.assign(AcceptedConnection { stream, address, protocol, _permit: permit });
+                }
+                Err(error) if is_connection_error(&error) => {}
+                Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+            },
+        }
     }
 }
 

@@ -4,13 +4,13 @@
 //! Start reading at [`connection`], which serves one connection from its first byte to its last.
 //!
 //! ```text
-//!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
+//!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper or h2 ─► Handler
 //!
 //!   sockets   TCP, or unix_socket; open_sockets
-//!   protocols HTTP/1 in connection, http2, upgrade
+//!   protocols HTTP/1 in connection, http2, http2_stream, upgrade
 //!   input     authority, hosts, request_body
 //!   output    response, chunks, waiting, write_timeout
-//!   bounds    limits, memory
+//!   bounds    limits, memory, closings
 //!   threads   own_thread, wake_batch, busy_poll
 //! ```
 //! The API and the proxy each implement [`Handler`](connection::Handler). If a response needs special
@@ -31,10 +31,13 @@ mod authority;
 pub(super) mod busy_poll;
 pub(super) mod chunks;
 pub(super) mod client_stream;
+pub(super) mod closings;
 pub(super) mod connection;
 pub(super) mod hosts;
 #[cfg(feature = "v3")]
 pub(super) mod http2;
+#[cfg(feature = "v3")]
+mod http2_stream;
 pub(super) mod limits;
 pub(super) mod listener;
 pub(super) mod memory;

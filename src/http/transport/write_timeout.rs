@@ -21,11 +21,12 @@ pub(crate) struct WriteTimeout<S> {
     /// The sequence number of the response whose writes all share one deadline. `None` if each write gets its
     /// own deadline.
     shared_by: Option<u64>,
+    has_timed_out: bool,
 }
 
 impl<S> WriteTimeout<S> {
     pub(super) fn new(stream: S, limit: Duration) -> Self {
-        Self { stream, limit, deadline: None, shared_by: None }
+        Self { stream, limit, deadline: None, shared_by: None, has_timed_out: false }
     }
 
     /// Lets all writes of the response with this number share one deadline. With `None`, each write has its
@@ -54,7 +55,12 @@ impl<S> WriteTimeout<S> {
         let limit = self.limit;
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
         ready!(deadline.as_mut().poll(context));
+        self.has_timed_out = true;
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
+    }
+
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.has_timed_out
     }
 
     /// Returns the wrapped stream.

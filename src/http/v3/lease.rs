@@ -22,8 +22,9 @@ const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 const TTL_MIN_OF_ETCD: Duration = Duration::from_secs(2);
 
 /// Maximum number of lease renewals in flight on one stream. Renewals run concurrently because a client
-/// renews all its leases at once, and processing them one by one could take longer than their TTL.
-const RENEWALS_MAX: usize = 64;
+/// renews all its leases at once, and processing them one by one could take longer than their TTL. Each
+/// fsync serves up to this many, so a disk that needs 10 ms for one still renews 25,000 leases a second.
+const RENEWALS_MAX: usize = 256;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
     create(&call, &mut call.local_permissions().await?, request).await

@@ -2,9 +2,10 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::mpsc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Limits, Server};
@@ -13,8 +14,8 @@ use super::serve_with;
 use crate::buffers::reserved_bytes;
 use crate::harness;
 use crate::support::http_client::HANG_TIMEOUT;
-use crate::support::v3_client::{Client, b64, items, text};
-use crate::support::wait_until;
+use crate::support::v3_client::{Client, b64, items, text, with_prefix};
+use crate::support::{in_own_process, quick_and_long, wait_until};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -29,6 +30,11 @@ const END: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 const NO_ERROR: [u8; 4] = [0; 4];
+const CANCEL: [u8; 4] = [0, 0, 0, 8];
+
+const STREAMS_MAX: u32 = 4_096;
+const STREAM_WINDOW_BYTES: usize = 128 << 10;
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// A client that does not enlarge its window of 64 KiB by itself.
 struct Connection(TcpStream);
@@ -36,6 +42,7 @@ struct Connection(TcpStream);
 struct Frame {
     kind: u8,
     flags: u8,
+    stream: u32,
     payload: Vec<u8>,
 }
 
@@ -46,6 +53,20 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame.put_u32(stream);
     frame.extend(payload);
     frame
+}
+
+/// Encodes header fields without compression.
+fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
+    let encode = |(name, value): &(&str, &str)| {
+        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
+    };
+    fields.iter().flat_map(encode).collect()
+}
+
+fn grpc_head(path: &str) -> Vec<u8> {
+    // Browsers cannot send gRPC, so its host may be any.
+    let target = [(":method", "POST"), (":scheme", "http"), (":authority", "other.example"), (":path", path)];
+    [fields(&target), fields(&[("content-type", "application/grpc")])].concat()
 }
 
 impl Connection {
@@ -75,14 +96,54 @@ impl Connection {
     }
 
     fn send_head(&mut self, stream: u32, flags: u8, method: &str, host: &str, path: &str) {
-        let mut block = Vec::new();
-        for (name, value) in [(":method", method), (":scheme", "http"), (":authority", host), (":path", path)]
-        {
-            block.extend(
-                [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
-            );
-        }
+        let block =
+            fields(&[(":method", method), (":scheme", "http"), (":authority", host), (":path", path)]);
         self.send(HEADERS, flags | END_HEADERS, stream, &block);
+    }
+
+    /// Sends each of `messages` in a frame of its own on the first stream, as gRPC for Go does, and as many at once
+    /// as flow control allows. Returns the responses once there are as many.
+    fn exchange(&mut self, path: &str, messages: &[Bytes]) -> Vec<Bytes> {
+        self.send(HEADERS, END_HEADERS, 1, &grpc_head(path));
+        self.open_windows();
+
+        // The first frame of a server has its settings, which enlarge the window of a stream.
+        self.until(SETTINGS).unwrap();
+        self.send(SETTINGS, END, 0, &[]);
+        let mut windows = [65_535, STREAM_WINDOW_BYTES];
+        let mut unsent = messages.iter().peekable();
+        let mut received = BytesMut::new();
+        let mut responses = Vec::new();
+        while responses.len() < messages.len() {
+            let mut burst = Vec::new();
+            while let Some(message) =
+                unsent.next_if(|next| windows.iter().all(|window| next.len() <= *window))
+            {
+                windows = windows.map(|window| window - message.len());
+                burst.extend(frame(DATA, 0, 1, message));
+            }
+            self.0.write_all(&burst).unwrap();
+
+            let Frame { kind, stream, payload, .. } = self.receive().expect("the connection stays open");
+            match kind {
+                DATA => received.extend(payload),
+                WINDOW_UPDATE => windows[stream as usize] += (&payload[..]).get_u32() as usize,
+                RESET | GO_AWAY => panic!("after {} responses: {}", responses.len(), payload.escape_ascii()),
+                _ => {}
+            }
+            while let Some(length) = received.get(1..5).map(|mut length| 5 + length.get_u32() as usize)
+                && length <= received.len()
+            {
+                responses.push(received.split_to(length).freeze().slice(5..));
+            }
+        }
+        responses
+    }
+
+    /// Whether the connection is still open once the server has read everything that was sent.
+    fn answers_ping(&mut self) -> bool {
+        self.send(PING, 0, 0, &[0; 8]);
+        self.until(PING).is_some()
     }
 
     /// Returns the next frame, or `None` if the server has closed the connection.
@@ -94,7 +155,7 @@ impl Connection {
         }
         let mut payload = vec![0; (&head[..]).get_uint(3) as usize];
         self.0.read_exact(&mut payload).ok()?;
-        Some(Frame { kind: head[3], flags: head[4], payload })
+        Some(Frame { kind: head[3], flags: head[4], stream: (&head[5..]).get_u32(), payload })
     }
 
     fn until(&mut self, kind: u8) -> Option<Frame> {
@@ -329,31 +390,149 @@ fn reset_streams_release_their_watches() {
     let streams = (1..400).step_by(2);
     streams.clone().for_each(|stream| connection.request(stream, "GET", "localhost", "/v2/keys/a?wait=true"));
     wait_until("all watches", || store.status().watches.watchers == 200);
-    streams.take(150).for_each(|stream| connection.send(RESET, 0, stream, &[0, 0, 0, 8]));
+    streams.take(150).for_each(|stream| connection.send(RESET, 0, stream, &CANCEL));
     wait_until("the other watches", || store.status().watches.watchers == 50);
     drop(connection);
     wait_until("no watch", || store.status().watches.watchers == 0);
 }
 
 #[test]
-fn streams_and_unseen_resets_of_a_connection_are_limited() {
+fn a_client_may_open_all_its_streams_at_once_and_cancel_them() {
     const MAX_CONCURRENT_STREAMS_4096: &[u8] = b"\x00\x03\x00\x00\x10\x00";
     let (_running, address) = harness::serve(&Store::in_memory());
     let settings = Connection::open(address).until(SETTINGS).unwrap().payload;
     assert!(settings.chunks(6).any(|setting| setting == MAX_CONCURRENT_STREAMS_4096), "{settings:?}");
 
-    let outlasts = |resets: u32| {
-        let request = |stream| frame(HEADERS, END | END_HEADERS, stream, b"\x82\x86\x04\x08/version");
-        let streams = (0..resets).map(|n| 2 * n + 1);
-        let frames = streams.flat_map(|stream| [request(stream), frame(RESET, 0, stream, &[0, 0, 0, 8])]);
-        let mut connection = Connection::open(address);
-        let _ = connection.0.write_all(&frames.collect::<Vec<_>>().concat());
-        connection.send(PING, 0, 0, &[0; 8]);
-        connection.until(PING).is_some()
+    let request = |stream| frame(HEADERS, END | END_HEADERS, stream, b"\x82\x86\x04\x08/version");
+    let streams = (0..STREAMS_MAX).map(|n| 2 * n + 1);
+    let frames = streams.clone().map(request).chain(streams.map(|stream| frame(RESET, 0, stream, &CANCEL)));
+    let mut connection = Connection::open(address);
+    connection.0.write_all(&frames.collect::<Vec<_>>().concat()).unwrap();
+    assert!(connection.answers_ping());
+}
+
+fn a_burst_of_renewals_is_answered(count: usize) {
+    let (_store, _running, address) = serve_with(|_| {});
+    Client::grpc(address).grant(1_000_000);
+    let renewals = vec![with_prefix(b"\x08\xc0\x84\x3d"); count];
+    let responses = Connection::open(address).exchange(KEEP_ALIVE, &renewals);
+    // A response ends with the id, and with the TTL of 3,600 s.
+    assert!(responses.iter().all(|response| response.ends_with(b"\x10\xc0\x84\x3d\x18\x90\x1c")));
+}
+
+// The long burst fills the window of its stream twice.
+quick_and_long!(a_burst_of_renewals_is_answered, 2_000, 30_000);
+
+#[test]
+fn a_stream_may_create_all_its_watches_at_once() {
+    let (_store, _running, address) = serve_with(|_| {});
+    let create = |number| with_prefix(format!("\x0a\x06\x0a\x04{number:04}").as_bytes());
+    let requests: Vec<_> = (0..10_000).map(create).collect();
+    let responses = Connection::open(address).exchange("/etcdserverpb.Watch/Watch", &requests);
+    // The last field is `created`. A refusal would go on with `canceled`.
+    assert!(responses.iter().all(|response| response.ends_with(b"\x18\x01")));
+}
+
+/// gRPC for Go may end a request with an empty frame, so that its message is a small frame like that of a stream.
+#[test]
+#[ignore = "long"]
+fn a_connection_may_make_all_its_calls_at_once() {
+    let (_store, _running, address) = serve_with(|limits| limits.body_timeout = HANG_TIMEOUT);
+    let call = |number: u32| {
+        let put = with_prefix(format!("\x0a\x04{number:04}").as_bytes());
+        let stream = 2 * number + 1;
+        let head = frame(HEADERS, END_HEADERS, stream, &grpc_head("/etcdserverpb.KV/Put"));
+        [head, frame(DATA, 0, stream, &put), frame(DATA, END, stream, &[])].concat()
     };
-    assert!(outlasts(1_024));
-    // The server may see some of the streams before their resets arrive.
-    wait_until("the connection ends", || !outlasts(2_000));
+    let mut connection = Connection::open(address);
+    connection.send(WINDOW_UPDATE, 0, 0, &[0x40, 0, 0, 0]);
+    connection.0.write_all(&(0..STREAMS_MAX).flat_map(call).collect::<Vec<_>>()).unwrap();
+    for _ in 0..STREAMS_MAX {
+        connection.until(DATA).expect("the connection stays open");
+    }
+    assert_eq!(Client::grpc(address).all_keys().len(), STREAMS_MAX as usize);
+}
+
+/// Opens a connection that reads no response, so that its handler soon stops. It fills a whole window with frames of
+/// one byte.
+fn pause_with_full_window(address: SocketAddr) -> Connection {
+    const INITIAL_WINDOW_SIZE_0: &[u8] = b"\x00\x04\x00\x00\x00\x00";
+    let mut connection = Connection::open(address);
+    connection.send(SETTINGS, 0, 0, INITIAL_WINDOW_SIZE_0);
+    connection.until(SETTINGS).unwrap();
+    connection.send(SETTINGS, END, 0, &[]);
+    connection.send(HEADERS, END_HEADERS, 1, &grpc_head(KEEP_ALIVE));
+    let renewal = with_prefix(b"\x08\x01");
+    let frames =
+        renewal.iter().cycle().take(STREAM_WINDOW_BYTES).flat_map(|byte| frame(DATA, 0, 1, &[*byte]));
+    connection.0.write_all(&frames.collect::<Vec<_>>()).unwrap();
+    assert!(connection.answers_ping());
+    connection
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "long"]
+fn unread_frames_take_little_memory_however_small_they_are() {
+    const CONNECTIONS: usize = 10;
+    if !in_own_process() {
+        return;
+    }
+    let heap_bytes = || {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let kib = status.split_once("RssAnon:").unwrap().1.split_whitespace().next().unwrap();
+        kib.parse::<usize>().unwrap() << 10
+    };
+    let (_store, _running, address) = serve_with(|_| {});
+    let before = heap_bytes();
+    let _paused: Vec<_> = (0..CONNECTIONS).map(|_| pause_with_full_window(address)).collect();
+    // In h2's own queue, the frames would take 32 MiB for each connection.
+    let each = heap_bytes().saturating_sub(before) / CONNECTIONS;
+    assert!(each < 2 << 20, "{each}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_client_that_ignores_flow_control_loses_its_stream() {
+    let (_store, _running, address) = serve_with(|_| {});
+    let mut connection = pause_with_full_window(address);
+    let renewals = with_prefix(b"\x08\x01").repeat(2_000);
+    (0..20).for_each(|_| connection.send(DATA, 0, 1, &renewals));
+    assert!(connection.until(RESET).is_some() && connection.answers_ping());
+}
+
+#[test]
+fn the_first_closed_connection_of_each_kind_is_logged() {
+    if !in_own_process() {
+        return;
+    }
+    let (sender, lines) = mpsc::channel();
+    spinney::set_notice_handler(move |line| sender.send(line.to_owned()).unwrap());
+    let expect_line = |reason: &str| {
+        let line = lines.recv_timeout(HANG_TIMEOUT).unwrap();
+        assert!(
+            line.starts_with("closed the connection of a client at 127.0.0.1: ") && line.contains(reason),
+            "{line}"
+        );
+    };
+    let (store, _running, address) = serve_with(|limits| limits.write_timeout = Duration::from_millis(100));
+
+    assert!(Connection::open(address).answers_ping());
+    for _ in 0..3 {
+        let mut connection = Connection::open(address);
+        connection.send(DATA, 0, 0, b"no stream");
+        assert!(!connection.answers_ping());
+    }
+    expect_line("the rules of HTTP/2");
+
+    store.set("/large", "x".repeat(500_000)).unwrap();
+    let mut connection = Connection::open(address);
+    connection.request(1, "GET", "localhost", "/v2/keys/large");
+    expect_line("it has not read its response within 100ms");
+
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.write_all(b"no request\r\n\r\n").unwrap();
+    expect_line("400 Bad Request");
 }
 
 #[test]

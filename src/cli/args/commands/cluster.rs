@@ -82,7 +82,7 @@ pub(crate) struct Proxy {
     #[command(flatten)]
     pub(crate) tls: ServerTls,
     /// Host names and IP addresses by which clients without TLS may reach the proxy, separated by commas. Prevents
-    /// DNS rebinding [default: on loopback, IP addresses, localhost and the hosts of the client URLs; otherwise all]
+    /// DNS rebinding [default: IP addresses, the hosts of the client URLs, and private names such as db or db.internal]
     #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS")]
     pub(crate) host_whitelist: Option<String>,
     /// Memory for all large requests, large responses and events of shared watches together. Beyond this

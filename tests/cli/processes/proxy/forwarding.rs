@@ -201,6 +201,20 @@ fn a_shared_watch_forwards_a_large_event() {
 }
 
 #[test]
+fn a_proxy_accepts_a_foreign_host_with_credentials_only_if_the_cluster_verifies_them() {
+    let server = Server::spinney(&[]);
+    let proxy = Proxy::start(&[address_of(&server)], &[]);
+    let status = |header: &str| {
+        response_head(proxy.address, "GET", "/v2/keys/", &format!("Host: db.example\r\n{header}")).status
+    };
+    // These are `root:root` and `root:wrong`.
+    let headers = ["", "Authorization: Basic cm9vdDpyb290\r\n", "Authorization: Basic cm9vdDp3cm9uZw==\r\n"];
+    assert_eq!(headers.map(status), [421; 3]);
+    server.enable_authentication("reader", "/*");
+    assert_eq!(headers.map(status), [421, 200, 401]);
+}
+
+#[test]
 fn a_proxy_on_loopback_checks_the_host_in_place_of_its_members() {
     let server = Server::spinney(&[]);
     let member = address_of(&server);
