@@ -28,6 +28,18 @@ fn final_verdicts(client: &mut Client, target: &str) -> Value {
     body
 }
 
+#[cfg(feature = "connect")]
+fn connect(address: std::net::SocketAddr, name: &str) -> Store {
+    let connector = Store::connector([format!("http://{address}")]).name(name);
+    connector.request_timeout(crate::support::http_client::HANG_TIMEOUT).connect().unwrap()
+}
+
+#[cfg(feature = "connect")]
+fn overview(client: &mut Client, directory: &str) -> Value {
+    let response = client.call("GET", &format!("/spinney/v1/settings{directory}"), None).unwrap();
+    serde_json::from_slice(&response.body).unwrap()
+}
+
 /// Sends a write that requests a hint, and returns the hint.
 fn hint(client: &mut Client, method: &str, target: &str, body: &str) -> String {
     client.send(method, target, &[("X-Spinney-Verdict", "ask")], Some(body.as_bytes())).unwrap();
@@ -129,4 +141,60 @@ fn metrics_count_refusing_replicas_without_naming_their_directory() {
                 && metrics.contains(&format!("\nspinney_settings_replicas_refusing {refusing}\n"))
         });
     }
+}
+
+#[cfg(feature = "connect")]
+#[test]
+fn a_guard_of_other_settings_does_not_keep_a_refused_edit_but_one_of_the_same_keys_does() {
+    let store = Store::in_memory();
+    let _unguarded = follow(&store, "/plain");
+    store.txn().set("/app/pool", 1).set("/other/pool", 1).commit().unwrap();
+    let (_server, address) = serve(&store);
+    let mut client = Client::new(address).unwrap();
+    let mirror = connect(address, "web-1");
+    let _guarded = ["/app", "/other"]
+        .map(|dir| mirror.settings::<BTreeMap<String, u32>>(dir).guard().start().wait().unwrap());
+    wait_until("the mirror is known", || {
+        ["/app", "/other"].iter().all(|dir| overview(&mut client, dir)["replicas"][0]["has_guard"] == true)
+    });
+
+    let edit = store.txn().set("/app/pool", "x").set("/other/pool", 2).set("/plain/pool", "x");
+    let target = format!("/?index={}", edit.commit().unwrap()[0].index());
+    let verdicts = final_verdicts(&mut client, &target)["verdicts"].take();
+    assert_eq!([0, 1, 2].map(|position| &verdicts[position]["take_back"]), [true, false, false]);
+    assert_eq!(verdicts[0]["lagging"][0]["names"], json!(["web-1"]));
+    assert_eq!(verdicts[2]["stays_because"], "no replica that refuses it has a guard");
+
+    let newer = connect(address, "web-2");
+    let _texts = newer.settings::<BTreeMap<String, String>>("/app").guard().start().wait().unwrap();
+    wait_until("the edit is meant for the newer version", || {
+        let verdict = &final_verdicts(&mut client, &target)["verdicts"][0];
+        verdict["take_back"] == false
+            && verdict["stays_because"] == "another replica with a guard may have applied it"
+    });
+}
+
+#[cfg(all(feature = "connect", feature = "settings-file"))]
+#[test]
+fn the_mirror_with_a_misspelt_key_is_named_and_a_large_group_only_in_part() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        #[serde(rename = "pool")]
+        _pool: Option<u32>,
+    }
+    let (_server, address) = serve(&Store::in_memory());
+    let mut client = Client::new(address).unwrap();
+    let directory = crate::support::directory();
+    let _replicas = Vec::from_iter((10..22).map(|number| {
+        let path = directory.path().join(format!("{number}.json"));
+        std::fs::write(&path, if number == 21 { r#"{"pol": 1}"# } else { r#"{"pool": 1}"# }).unwrap();
+        let mirror = connect(address, &format!("web-{number}"));
+        let settings = mirror.settings::<App>("/app").file(path, |text| serde_json::from_str::<Value>(text));
+        (settings.start().wait().unwrap(), mirror)
+    }));
+
+    wait_until("all mirrors are known", || overview(&mut client, "/app")["replicas"][0]["mirrors"] == 12);
+    let overview = overview(&mut client, "/app");
+    assert_eq!(overview["replicas"][0]["names"].as_array().unwrap().len(), 10);
+    assert_eq!(overview["unknown_local"][0]["replicas"][0]["names"], json!(["web-21"]));
 }

@@ -5,6 +5,7 @@
 
 use crate::cli::client::{ClientError, ErrorBody, whole_directory};
 use crate::cli::terminal::{self, name, shell_word};
+use crate::engine::KeyRefusal;
 use crate::settings::Verdict;
 
 /// The last line of a command whose edit stays, although replicas refuse it or have not checked it.
@@ -38,6 +39,9 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     }
     if verdict.refusing > 0 {
         lines.extend(refusals(verdict));
+    }
+    if let Some(key) = &verdict.expiring {
+        lines.push(format!("warning: {}: {}", name(key), KeyRefusal::OF_TTL));
     }
     if verdict.silent > 0 {
         let silent = out_of_total(verdict.silent, verdict);
@@ -99,7 +103,11 @@ fn is_blocked_by_older_edit(verdict: &Verdict) -> bool {
 /// fault, undoing this edit would repair nothing.
 pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
     let is_refused = verdict.refusing > 0 && !is_blocked_by_older_edit(verdict);
-    is_refused || verdict.silent > 0 || !verdict.unknown.is_empty() || !verdict.from_file.is_empty()
+    is_refused
+        || verdict.expiring.is_some()
+        || verdict.silent > 0
+        || !verdict.unknown.is_empty()
+        || !verdict.from_file.is_empty()
 }
 
 /// Returns the line with the command that undoes the edit. `flags` make that command reach the same cluster.
@@ -132,15 +140,20 @@ fn program(flags: &[String]) -> String {
 /// a write, so that both cases look the same to the user.
 pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
     let of_this_edit = verdict.refusals.iter().find(|refusal| !refusal.is_older);
-    let cause = match of_this_edit.or(verdict.refusals.first()) {
-        Some(refusal) => format!("refused: {}: {}", refusal.key, refusal.reason),
-        None => format!("refused: {}", verdict.directory),
+    let cause = match (&verdict.expiring, of_this_edit.or(verdict.refusals.first())) {
+        (Some(key), _) => format!("refused: {key}: {}", KeyRefusal::OF_TTL),
+        (None, Some(refusal)) => format!("refused: {}: {}", refusal.key, refusal.reason),
+        (None, None) => format!("refused: {}", verdict.directory),
     };
     let message = "Invalid field".to_owned();
     ClientError::Refused(ErrorBody { code: 209, message, cause: one_line(&cause), index: 0 })
 }
 
 pub(super) fn taken_back(verdict: &Verdict) -> String {
+    if verdict.expiring.is_some() {
+        return "the edit was taken back, because a replica has a guard; use --no-verify to keep it"
+            .to_owned();
+    }
     let replicas = out_of_total(verdict.refusing, verdict);
     format!("the edit was taken back, because {replicas} refused it; use --no-verify to keep it")
 }

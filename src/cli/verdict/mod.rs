@@ -145,7 +145,7 @@ fn check_edit(
     for verdict in &response.verdicts {
         // One replica that is down must not fail every edit, as long as another one has checked it.
         let is_unchecked = verdict.silent > 0 && verdict.applied == 0;
-        if verdict.refusing > 0 || is_unchecked {
+        if verdict.refusing > 0 || verdict.expiring.is_some() || is_unchecked {
             report.is_accepted = false;
         }
 

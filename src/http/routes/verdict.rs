@@ -87,6 +87,8 @@ struct VerdictQuery {
     /// edit (one write or transaction) that contains the change `index`.
     previous: Option<Index>,
     index: Index,
+    /// Whether to wait for the replicas that have yet to report.
+    waits: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -145,7 +147,8 @@ fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
     if previous.is_some_and(|previous| previous >= index) {
         return Err(ApiError::without_index(209, "\"previous\" must be less than \"index\""));
     }
-    Ok(VerdictQuery { key: parse_key(path)?, previous, index })
+    let waits = parameters.first("wait").is_none() || read.flag("wait")?;
+    Ok(VerdictQuery { key: parse_key(path)?, previous, index, waits })
 }
 
 /// Waits until this member has applied the change `index`. The client may have made it through another
@@ -173,7 +176,8 @@ async fn wait_for_verdicts(
     let reports = settings::watch_reports(context.store())?;
     loop {
         let body = readable_verdicts(context, query.clone(), permissions).await?;
-        if body.verdicts.iter().all(|verdict| verdict.is_final) || Instant::now() >= deadline {
+        let is_final = body.verdicts.iter().all(|verdict| verdict.is_final);
+        if is_final || !query.waits || Instant::now() >= deadline {
             return Ok(body);
         }
 

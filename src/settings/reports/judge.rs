@@ -14,10 +14,11 @@ use super::record::RECORDS_DIR;
 use super::verdict::{RefusalReason, Verdict};
 use crate::base::collections::sort;
 use crate::base::model::edit::Edit;
+use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::state::watch::Watch;
+use crate::state::watch::{Filter, Watch};
 use crate::store::{Store, View};
 use crate::typed::convert::names;
 
@@ -40,7 +41,61 @@ pub(crate) fn verdicts(store: &Store, key: &Key, previous: Option<Index>, index:
     for verdict in &mut verdicts {
         verdict.is_final &= !pending.contains(&verdict.directory);
     }
+
+    if verdicts.iter().all(|verdict| !verdict.take_back) {
+        for verdict in &mut verdicts {
+            refuse_ttl(store, verdict);
+            if verdict.take_back {
+                break;
+            }
+        }
+    }
     verdicts
+}
+
+/// Asks the client to take its edit back if the edit has given a guarded key a TTL.
+fn refuse_ttl(store: &Store, verdict: &mut Verdict) {
+    if let Ok(edit) = store.whole_edit(verdict.index) {
+        let changes = edit.changes.iter().map(|change| &**change);
+        verdict.expiring = guarded_key_with_new_ttl(store, &verdict.directory, changes).cloned();
+        if verdict.expiring.is_some() && edit.previous <= verdict.previous && !verdict.is_superseded {
+            verdict.take_back = true;
+            verdict.stays_because = None;
+        }
+    }
+}
+
+/// Fails if one of `changes` gives a TTL to settings that a replica guards, as that guard itself would.
+#[cfg(feature = "ui")]
+pub(crate) fn check_ttls<'a>(
+    store: &Store,
+    changes: impl Iterator<Item = &'a Change> + Clone,
+) -> Result<(), Error> {
+    for dir in overlapping_directories(store, &Key::root()) {
+        if let Some(key) = guarded_key_with_new_ttl(store, &dir, changes.clone()) {
+            let reason = crate::engine::KeyRefusal::OF_TTL.to_owned();
+            return Err(Error::Refused { key: key.clone(), reason });
+        }
+    }
+    Ok(())
+}
+
+/// If a replica guards the settings in `dir`, returns the first key in `changes` whose new TTL will change them.
+fn guarded_key_with_new_ttl<'a>(
+    store: &Store,
+    dir: &Key,
+    mut changes: impl Iterator<Item = &'a Change>,
+) -> Option<&'a Key> {
+    let settings = Filter { key: dir.clone(), recursive: true, hidden: false };
+    let change = changes.find(|change| {
+        !change.action.is_removal()
+            && change.node.deadline().is_some()
+            && change.prev_node.as_ref().is_none_or(|old| old.deadline().is_none())
+            && (settings.matches_key(change) || dir.is_below(change.key()))
+    })?;
+    let fleet = Fleet::read(store, dir, None);
+    let is_guarded = fleet.groups_that_are(COUNTED_LIVENESS).any(|group| group.has_guard);
+    is_guarded.then_some(change.key())
 }
 
 /// Implements [`verdicts`]. The reports come from `read_fleet`, so that tests can decide which replicas count
@@ -59,7 +114,7 @@ pub(crate) fn verdicts_with(
     let written = ClientEdit::read(store, previous, index);
 
     let mut verdicts = Vec::new();
-    let mut a_guard_may_accept = false;
+    let mut accepted_in = Vec::new();
     for dir in directories.into_iter().filter(|dir| written.may_touch(dir)) {
         // Read the reports first and the directory's history second, so that the history contains every edit
         // that the reports refer to.
@@ -75,21 +130,27 @@ pub(crate) fn verdicts_with(
 
         let Some(mut verdict) = judge(&dir, &written, &fleet, &history) else { continue };
         verdict.last_good = verdict.last_good.and_then(|active| restorable_index(store, &dir, active));
-        add_warnings(&mut verdict, written.edits_in(&history), &Overview::read(store, &dir), &store.view());
+        let overview = Overview::read(store, &dir);
+        add_warnings(&mut verdict, written.edits_in(&history), &overview, &store.view());
+        verdict.lagging = overview.replicas.into_iter().filter(|row| row.index < verdict.index).collect();
 
         let mut guards = fleet.groups_that_are(COUNTED_LIVENESS).filter(|group| group.has_guard);
-        a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.progress.active >= verdict.index);
+        if fleet.is_inexact || guards.any(|group| group.progress.active >= verdict.index) {
+            accepted_in.push(dir);
+        }
         verdicts.push(verdict);
     }
 
-    // If the edit has to be undone in several nested directories, one revert is enough. Choose the innermost
-    // directory, because reverting it requires the fewest permissions.
-    let innermost = verdicts.iter().rposition(|verdict| verdict.take_back);
-    for (position, verdict) in verdicts.iter_mut().enumerate() {
-        // Do not tell the client to undo its edit if a replica with a guard may have accepted it. When such
-        // replicas disagree, a deploy is probably under way, and the edit is meant for the new version of the
-        // application.
-        verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
+    // One undo takes back the whole edit, so only the innermost directory asks for it.
+    let mut is_taken_back = false;
+    for verdict in verdicts.iter_mut().rev().filter(|verdict| verdict.take_back) {
+        // When guards disagree about the same keys, a deploy is probably under way, and the edit is meant for the
+        // new version of the application.
+        if accepted_in.iter().any(|dir| dir.is_nested_with(&verdict.directory)) {
+            verdict.stays_because = Some("another replica with a guard may have applied it".to_owned());
+        }
+        verdict.take_back = verdict.stays_because.is_none() && !is_taken_back;
+        is_taken_back |= verdict.take_back;
     }
     verdicts
 }
@@ -154,15 +215,6 @@ impl ClientEdit {
         let end = history.edits.partition_point(|edit| edit.previous < self.index);
         history.edits.get(start..end).unwrap_or_default()
     }
-
-    /// Whether these changes form a single transaction that lies entirely within `dir`, so that reverting
-    /// `dir` would undo all of it. This relies on the edit log, so it ignores keys with a TTL, and is false
-    /// if the log lacks the transaction.
-    fn is_one_transaction_within(&self, dir: &Key) -> bool {
-        self.transaction
-            .as_ref()
-            .is_some_and(|edit| edit.changes.iter().all(|change| change.key().is_within(dir)))
-    }
 }
 
 /// Counts how many replicas of `dir` have applied the edit, refused it, or not responded. Returns `None` if
@@ -183,6 +235,9 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHist
         is_superseded: history.last_change() > index,
         last_good: None,
         take_back: false,
+        stays_because: None,
+        expiring: None,
+        lagging: Vec::new(),
         unknown: BTreeMap::new(),
         from_file: Vec::new(),
         overridden: BTreeMap::new(),
@@ -190,6 +245,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHist
 
     let mut reasons = BTreeMap::new();
     let mut a_guard_refuses = false;
+    let mut a_guard_blames_edit = false;
     for group in fleet.groups_that_are(COUNTED_LIVENESS) {
         let progress = &group.progress;
         if progress.active >= index {
@@ -204,7 +260,8 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHist
             let wrote_bad_key = problem.key != *dir && edits.iter().any(|edit| edit.touches(&problem.key));
             let is_older = !was_up_to_date && !wrote_bad_key;
             *reasons.entry((&problem.key, &problem.reason, is_older)).or_default() += group.count;
-            a_guard_refuses |= group.has_guard && was_up_to_date;
+            a_guard_refuses |= group.has_guard;
+            a_guard_blames_edit |= group.has_guard && was_up_to_date;
         } else {
             verdict.silent += group.count;
         }
@@ -224,8 +281,21 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHist
         verdict.last_good = Some(newest_active);
     }
 
-    let can_be_undone = edits.len() == 1 && written.is_one_transaction_within(dir) && !verdict.is_superseded;
-    verdict.take_back = a_guard_refuses && can_be_undone;
+    if verdict.refusing > 0 {
+        let obstacle = if !a_guard_refuses {
+            Some("no replica that refuses it has a guard")
+        } else if !a_guard_blames_edit {
+            Some("the replicas had not applied the settings before it either")
+        } else if verdict.is_superseded {
+            Some("another edit has followed it")
+        } else if edits.len() > 1 || written.transaction.is_none() {
+            Some("the history does not have it as a single edit")
+        } else {
+            None
+        };
+        verdict.take_back = obstacle.is_none();
+        verdict.stays_because = obstacle.map(str::to_owned);
+    }
     Some(verdict)
 }
 

@@ -20,7 +20,7 @@ use super::fleet::{self, copies, high_water_mark};
 use super::kept_secrets;
 use super::keys::KeyReport;
 use super::record::{self, REPORT_TTL};
-use super::summary::{MirrorCounts, MirrorSummary};
+use super::summary::{MirrorCounts, MirrorNames, MirrorSummary};
 use super::tally::{self, MirrorReport, SummaryWrite, Tally};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
@@ -45,6 +45,9 @@ const WRITES_PER_ROUND_MAX: usize = 8;
 /// error if the mirror refuses an edit.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
+/// A mirror's name is truncated to this length, which fits a DNS name.
+const NAME_BYTES_MAX: usize = 256;
+
 /// The maximum number of tallies. The limit ensures that the TTLs of all summaries can be renewed in time.
 /// Reports about further directories are ignored, which the member reports as a problem.
 const DIRECTORIES_MAX: usize = 256;
@@ -62,7 +65,8 @@ pub(crate) struct MirrorReporter<'a> {
 
 impl<'a> MirrorReporter<'a> {
     pub(crate) fn new(store: &'a Store, Hello { name, prefixes, .. }: &'a Hello) -> Self {
-        Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
+        let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].into();
+        Self { store, name, prefixes, writer: None, directories: BTreeSet::new() }
     }
 
     /// Adds a report to its directory's tally. A report is ignored if it is beyond the limits, is about a
@@ -415,7 +419,7 @@ impl WriteOutcome {
     }
 }
 
-/// Submits one transaction that stores the summary and the counts of `member`'s mirrors, both with a TTL.
+/// Submits one transaction that stores the summary, the counts and the names of `member`'s mirrors, all with a TTL.
 /// Details are dropped if a value would be too large. A separate write permanently records which settings
 /// keys are secret.
 fn put_summary(
@@ -423,7 +427,7 @@ fn put_summary(
     dir: &Key,
     member: MemberId,
     mut summary: MirrorSummary,
-    counts: MirrorCounts,
+    mut counts: MirrorCounts,
 ) -> Pending<Vec<Arc<Change>>> {
     let key = MirrorSummary::key(dir, member);
     keep_secrets(store, dir, &summary);
@@ -432,11 +436,14 @@ fn put_summary(
     let bytes_max = store.engine().config().value_bytes;
     if summary.encode().len() > bytes_max {
         summary.keys = vec![(summary.mirrors, Vec::new())];
+        counts.names.by_keys.clear();
     }
+    let names = counts.names.encode(bytes_max);
     let transaction = store
         .txn()
         .put(&key, |put| put.value(summary.encode()).ttl(REPORT_TTL))
-        .put(MirrorCounts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(REPORT_TTL));
+        .put(MirrorCounts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(REPORT_TTL))
+        .put(MirrorNames::key(&key), |put| put.value(names).ttl(REPORT_TTL));
     transaction.submit()
 }
 
@@ -445,7 +452,8 @@ fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<
     let transaction = store
         .txn()
         .put(&key, |put| put.refresh().ttl(REPORT_TTL))
-        .put(MirrorCounts::key(&key), |put| put.refresh().ttl(REPORT_TTL));
+        .put(MirrorCounts::key(&key), |put| put.refresh().ttl(REPORT_TTL))
+        .put(MirrorNames::key(&key), |put| put.refresh().ttl(REPORT_TTL));
     transaction.submit()
 }
 
@@ -462,21 +470,26 @@ fn put_only_counts(
         transaction = transaction.delete(&summary_key);
     }
 
-    let key = MirrorCounts::key(&summary_key);
-    let value = counts.encode(store.engine().config().value_bytes);
-    let is_unchanged = store.get(&key).is_ok_and(|stored| stored.value() == value);
-    let transaction = transaction.put(key, |put| {
-        let put = if is_unchanged { put.refresh() } else { put.value(value) };
-        put.ttl(REPORT_TTL)
-    });
+    let bytes_max = store.engine().config().value_bytes;
+    let names = counts.names.encode(bytes_max);
+    for (key, value) in
+        [(MirrorCounts::key(&summary_key), counts.encode(bytes_max)), (MirrorNames::key(&summary_key), names)]
+    {
+        let is_unchanged = store.get(&key).is_ok_and(|stored| stored.value() == value);
+        transaction = transaction.put(key, |put| {
+            let put = if is_unchanged { put.refresh() } else { put.value(value) };
+            put.ttl(REPORT_TTL)
+        });
+    }
     transaction.submit()
 }
 
-/// Submits the deletion of `member`'s summary and counts for `dir`. If the deletion fails, the keys expire.
+/// Submits the deletion of `member`'s summary, counts and names for `dir`. If the deletion fails, the keys expire.
 pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
     let key = MirrorSummary::key(dir, member);
     drop(store.remove(&key).submit());
     drop(store.remove(MirrorCounts::key(&key)).submit());
+    drop(store.remove(MirrorNames::key(&key)).submit());
     // Also remove the parent directory. This fails harmlessly if the directory is not empty.
     store.remove(record::directory_of(dir)).dir().submit()
 }

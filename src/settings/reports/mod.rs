@@ -19,7 +19,7 @@
 //!   `mirror_requests` responds to a mirror's requests for that list and for saved states.
 //! - `judge` computes the *verdict* on an edit: how many replicas have applied it, refused it, or not
 //!   responded. `verdict` defines the result.
-//! - `overview` shows an administrator where each value comes from.
+//! - `overview` shows an administrator where each value comes from, and its `rows` name the replicas that lag or refuse.
 //! - `outline` finds the directories that hold settings, and the keys whose values must be masked.
 
 pub(super) mod fleet;
@@ -39,6 +39,8 @@ pub(super) mod outline;
 #[cfg(any(feature = "http", feature = "client"))]
 pub(super) mod overview;
 pub(super) mod record;
+#[cfg(any(feature = "http", feature = "client"))]
+mod rows;
 pub(super) mod summary;
 #[cfg(feature = "http")]
 pub(super) mod tally;

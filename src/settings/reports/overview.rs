@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::keys::LocalKey;
 use super::members::Applied;
 use super::origin::ReportedOrigin;
+use super::rows::ReplicaRow;
 use crate::base::model::key::Key;
 #[cfg(feature = "http")]
 use {
     super::{
-        keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::MirrorSummary,
+        keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, rows,
+        summary::MirrorCounts, summary::MirrorSummary,
     },
     crate::base::collections::sort,
     crate::store::Store,
@@ -22,6 +24,8 @@ use {
 #[serde(default)]
 pub(crate) struct Overview {
     pub(crate) members: Vec<Applied>,
+    /// Like `members`, but with a row for each status of a member's mirrors, their names, and the edit that they refuse.
+    pub(crate) replicas: Vec<ReplicaRow>,
     /// For each key, the sources that its value comes from (such as `store` or `file`), and the replicas that
     /// use each source.
     pub(crate) keys: BTreeMap<Key, BTreeMap<ReportedOrigin, Vec<Replicas>>>,
@@ -54,11 +58,14 @@ pub(crate) struct UnknownLocalKey {
 
 /// Identifies replicas in an overview: `member` itself if `mirrors` is 0, and otherwise that many of its
 /// mirrors.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replicas {
     pub(crate) member: String,
     #[serde(default, skip_serializing_if = "super::members::is_zero")]
     pub(crate) mirrors: u64,
+    /// The names of some of those mirrors, or of all if there are few.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) names: Vec<String>,
 }
 
 #[cfg(feature = "http")]
@@ -66,7 +73,11 @@ impl Overview {
     /// Builds the overview of the settings in `dir` from what each replica has reported: which keys it reads,
     /// where their values come from, and which keys it ignores.
     pub(crate) fn read(store: &Store, dir: &Key) -> Self {
-        let mut overview = Self { members: members::members(store, dir), ..Self::default() };
+        let mut overview = Self {
+            members: members::members(store, dir),
+            replicas: rows::read(store, dir),
+            ..Self::default()
+        };
         let view = store.view();
         sort::by(&mut overview.members, |a, b| a.member.cmp(&b.member));
         for group in groups(store, dir) {
@@ -158,7 +169,10 @@ impl Replicas {
     fn add_to(&self, list: &mut Vec<Self>) {
         let place = (&self.member, self.mirrors > 0);
         match list.binary_search_by_key(&place, |other| (&other.member, other.mirrors > 0)) {
-            Ok(at) => list[at].mirrors += self.mirrors,
+            Ok(at) => {
+                list[at].mirrors += self.mirrors;
+                list[at].names.extend_from_slice(&self.names);
+            }
             Err(at) => list.insert(at, self.clone()),
         }
     }
@@ -195,22 +209,28 @@ impl ReportingReplicas {
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
     let records = record::read_all(store, dir);
-    let summaries = MirrorSummary::read_all(store, dir);
+    let view = store.view();
 
     let mut groups = Vec::new();
-    let mut add_group = |id, mirrors, keys: &[u8]| {
+    let mut add_group = |id, mirrors, names, keys: &[u8]| {
         let Some((member, is_reachable)) = members::name_and_reachability(store, id) else { return };
         let reports = KeyReport::decode_all(keys).collect();
-        groups.push(ReportingReplicas { replicas: Replicas { member, mirrors }, is_reachable, reports });
+        groups.push(ReportingReplicas {
+            replicas: Replicas { member, mirrors, names },
+            is_reachable,
+            reports,
+        });
     };
     for stored in records {
         if stored.is_followed(store) {
-            add_group(stored.member, 0, stored.record.keys());
+            add_group(stored.member, 0, Vec::new(), stored.record.keys());
         }
     }
-    for (member, summary) in summaries {
+    for node in view.list(record::directory_of(dir)).unwrap_or_default() {
+        let Some((member, summary)) = MirrorSummary::decode(&node) else { continue };
+        let mut names = MirrorCounts::read(&view, &node).into_iter().flat_map(|counts| counts.names.by_keys);
         for (mirrors, keys) in summary.keys {
-            add_group(member, mirrors, &keys);
+            add_group(member, mirrors, names.next().unwrap_or_default(), &keys);
         }
     }
     groups

@@ -3,6 +3,7 @@
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
 //!   /_spinney/settings/DIR/mirrors-MEMBER-counts    how many mirrors have each status
+//!   /_spinney/settings/DIR/mirrors-MEMBER-names     what some of them are called
 //! ```
 //!
 //! Mirrors do not write settings records of their own, because with 10,000 mirrors, one edit would cause
@@ -33,6 +34,12 @@ const COUNTS_FORMAT: u8 = 6;
 
 /// The key of the counts is the key of the summary plus this suffix.
 const COUNTS_SUFFIX: &str = "-counts";
+
+/// The first byte of encoded names, which identifies their format.
+const NAMES_FORMAT: u8 = 7;
+
+/// The key of the names is the key of the summary plus this suffix.
+const NAMES_SUFFIX: &str = "-names";
 
 /// What a member publishes about its mirrors that use one settings directory: how many there are, which edits
 /// all of them have applied, and why some refuse an edit.
@@ -126,6 +133,44 @@ pub(crate) struct MirrorCounts {
     pub(crate) groups: Vec<ReplicaGroup>,
     /// The number of mirrors in the groups that were left out.
     pub(crate) others: u64,
+    /// They have a key of their own, because 0.11 could not read counts that include them.
+    #[serde(skip)]
+    pub(crate) names: MirrorNames,
+}
+
+/// A few names for each group of mirrors. A list that is missing stands for an empty one.
+pub(crate) type NamesByGroup = Vec<Vec<String>>;
+
+/// What some of a member's mirrors are called.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MirrorNames {
+    /// One list for each of [`MirrorCounts::groups`].
+    pub(crate) by_status: NamesByGroup,
+    /// One list for each of [`MirrorSummary::keys`].
+    pub(crate) by_keys: NamesByGroup,
+}
+
+impl MirrorNames {
+    /// Returns the key of the names that belong to the summary at `summary_key`.
+    pub(crate) fn key(summary_key: &str) -> String {
+        format!("{summary_key}{NAMES_SUFFIX}")
+    }
+
+    /// Encodes the names for storage, or none of them if they would exceed `bytes_max`.
+    #[cfg(feature = "http")]
+    pub(crate) fn encode(&self, bytes_max: usize) -> Vec<u8> {
+        let bytes = codec::encode(&(NAMES_FORMAT, self));
+        if bytes.len() <= bytes_max { bytes } else { codec::encode(&(NAMES_FORMAT, Self::default())) }
+    }
+
+    /// Reads the names that were written together with `counts`. A member of 0.11 writes none.
+    fn read(view: &View, counts: &Node) -> Option<Self> {
+        let node = view.get(Self::key(counts.key().strip_suffix(COUNTS_SUFFIX)?)).ok()?;
+        if node.modified() < counts.modified() {
+            return None;
+        }
+        codec::decode(node.value().strip_prefix(&[NAMES_FORMAT])?).ok()
+    }
 }
 
 impl MirrorCounts {
@@ -146,6 +191,18 @@ impl MirrorCounts {
         codec::encode(&(COUNTS_FORMAT, self))
     }
 
+    /// Returns each member's counts for `dir`, with their names.
+    #[cfg(feature = "http")]
+    pub(super) fn read_all(view: &View, dir: &Key) -> Vec<(MemberId, Self)> {
+        let counts_of = |node: &Node| match MirrorSummary::decode(node) {
+            Some((member, summary)) => {
+                Some((member, Self::read(view, node).unwrap_or_else(|| Self::estimate(&summary))))
+            }
+            None => Self::without_summary(view, node),
+        };
+        view.list(record::directory_of(dir)).unwrap_or_default().iter().filter_map(counts_of).collect()
+    }
+
     /// Reads the counts that belong to `summary`. Returns `None` if they are missing or stale.
     pub(super) fn read(view: &View, summary: &Node) -> Option<Self> {
         let node = view.get(Self::key(summary.key())).ok()?;
@@ -154,7 +211,7 @@ impl MirrorCounts {
         if node.modified() < summary.modified() {
             return None;
         }
-        Self::decode(&node)
+        Self::decode(view, &node)
     }
 
     /// If `node` holds counts whose summary is missing, returns the member and the counts.
@@ -166,11 +223,12 @@ impl MirrorCounts {
         if view.get(summary_key).is_ok() {
             return None;
         }
-        Some((MirrorSummary::member_of(key::name(summary_key))?, Self::decode(node)?))
+        Some((MirrorSummary::member_of(key::name(summary_key))?, Self::decode(view, node)?))
     }
 
-    fn decode(node: &Node) -> Option<Self> {
-        codec::decode(node.value().strip_prefix(&[COUNTS_FORMAT])?).ok()
+    fn decode(view: &View, node: &Node) -> Option<Self> {
+        let counts: Self = codec::decode(node.value().strip_prefix(&[COUNTS_FORMAT])?).ok()?;
+        Some(Self { names: MirrorNames::read(view, node).unwrap_or_default(), ..counts })
     }
 
     /// Estimates the counts from `summary`, for a member that stores no counts, as in version 0.3.
@@ -181,6 +239,7 @@ impl MirrorCounts {
             return Self {
                 groups: vec![ReplicaGroup { count: summary.mirrors, progress, has_guard }],
                 others: 0,
+                names: MirrorNames::default(),
             };
         }
 
@@ -189,7 +248,8 @@ impl MirrorCounts {
             let progress = SettingsProgress { active: *active, problem: Some(problem.clone()) };
             groups.push(ReplicaGroup { count: 1, progress, has_guard });
         }
-        Self { others: summary.mirrors.saturating_sub(groups.len() as u64), groups }
+        let others = summary.mirrors.saturating_sub(groups.len() as u64);
+        Self { groups, others, names: MirrorNames::default() }
     }
 }
 

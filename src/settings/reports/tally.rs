@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::fleet::ReplicaGroup;
 use super::fleet::history::DirectoryHistory;
-use super::summary::{MirrorCounts, MirrorProblem, MirrorSummary};
+use super::summary::{MirrorCounts, MirrorNames, MirrorProblem, MirrorSummary, NamesByGroup};
 use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -41,6 +41,9 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(200);
 /// The maximum number of groups of mirrors with the same status that a member reports. Each version of an
 /// application typically accounts for one or two groups.
 const GROUPS_MAX: usize = 32;
+
+/// The maximum number of mirrors that are named in each group. The groups that need attention are usually small.
+const NAMES_PER_GROUP_MAX: usize = 10;
 
 /// The maximum number of problems in a summary. A few are enough, because mirrors of the same application
 /// nearly always report the same problem.
@@ -220,7 +223,11 @@ impl Tally {
             }
         }
 
-        let summary = self.summary(now).map(|summary| (summary, self.counts(history)));
+        let summary = self.summary(now).map(|(summary, names_by_keys)| {
+            let mut counts = self.counts(history);
+            counts.names.by_keys = names_by_keys;
+            (summary, counts)
+        });
         let write = match &summary {
             None if !self.mirrors.is_empty() => SummaryWrite::OnlyCounts(self.counts(history)),
             None if self.is_deleted => {
@@ -255,16 +262,17 @@ impl Tally {
     /// groups are listed, and the remaining mirrors are just counted.
     fn counts(&self, history: &DirectoryHistory) -> MirrorCounts {
         // Mirrors that read the same content at different times report different indexes, so group them by
-        // `state_number`, which changes only when the directory is edited. Each group stores its size and one
-        // representative report.
-        let mut groups: BTreeMap<_, (u64, &MirrorReport)> = BTreeMap::new();
+        // `state_number`, which changes only when the directory is edited. Each group stores its size, one
+        // representative report and some names.
+        let mut groups: BTreeMap<_, (u64, &MirrorReport, Vec<String>)> = BTreeMap::new();
         for TrackedMirror { state, .. } in self.mirrors.values() {
             let problem = state.problem.as_ref();
             let problem =
                 problem.map(|problem| (history.state_number(problem.index), &problem.key, &problem.reason));
             let situation = (history.state_number(state.index), problem, state.has_guard);
-            let (count, example) = groups.entry(situation).or_insert((0, state));
+            let (count, example, names) = groups.entry(situation).or_insert((0, state, Vec::new()));
             *count += 1;
+            add_name(names, state);
 
             // The member publishes one applied index for each group of mirrors. Mirrors whose settings
             // predate the known history share a group even if their settings differ, so choose cautiously. If
@@ -279,30 +287,41 @@ impl Tally {
         }
 
         let mut groups = Vec::from_iter(groups.into_values());
-        sort::by_key(&mut groups, |(count, _)| Reverse(*count));
-        let others = groups.iter().skip(GROUPS_MAX).map(|(count, _)| count).sum();
-        let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state)| {
+        sort::by_key(&mut groups, |(count, ..)| Reverse(*count));
+        let others = groups.iter().skip(GROUPS_MAX).map(|(count, ..)| count).sum();
+        let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state, names)| {
             let progress = SettingsProgress { active: state.index, problem: state.problem.clone() };
-            ReplicaGroup { count, progress, has_guard: state.has_guard }
+            (ReplicaGroup { count, progress, has_guard: state.has_guard }, names)
         });
-        MirrorCounts { groups: largest.collect(), others }
+        let (groups, by_status) = largest.unzip();
+        MirrorCounts { groups, others, names: MirrorNames { by_status, by_keys: Vec::new() } }
     }
 
     /// Combines the reports into a summary. A mirror is left out if it has neither applied nor refused an
-    /// edit within [`SILENCE_MAX`]. Returns `None` if no mirror remains.
-    fn summary(&self, now: Duration) -> Option<MirrorSummary> {
+    /// edit within [`SILENCE_MAX`]. Returns `None` if no mirror remains, and otherwise also [`MirrorNames::by_keys`].
+    fn summary(&self, now: Duration) -> Option<(MirrorSummary, NamesByGroup)> {
         let is_responsive =
             |mirror: &&TrackedMirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
         let reports = || self.mirrors.values().filter(is_responsive).map(|mirror| &mirror.state);
 
         let oldest_active = reports().map(|report| report.index).min()?;
-        Some(MirrorSummary {
+        let (keys, names) = count_key_reports(reports());
+        let summary = MirrorSummary {
             mirrors: reports().count() as u64,
             index: oldest_active,
             has_guard: reports().all(|report| report.has_guard),
             problems: newest_problems(reports()),
-            keys: count_key_reports(reports()),
-        })
+            keys,
+        };
+        Some((summary, names))
+    }
+}
+
+/// Adds the mirror of `report` to the sorted `names` of its group, unless there are enough.
+fn add_name(names: &mut Vec<String>, report: &MirrorReport) {
+    if names.len() < NAMES_PER_GROUP_MAX {
+        let position = names.partition_point(|name| **name < *report.name);
+        names.insert(position, report.name.to_string());
     }
 }
 
@@ -325,25 +344,30 @@ fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<M
 }
 
 /// Returns each distinct key report with the number of mirrors that sent it, most common first. Once their
-/// total size exceeds [`KEYS_BYTES_MAX`], the remaining reports are replaced by empty ones.
-fn count_key_reports<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<(u64, Vec<u8>)> {
+/// total size exceeds [`KEYS_BYTES_MAX`], the remaining reports are replaced by empty ones. Also returns
+/// some names of those mirrors, for the first [`GROUPS_MAX`] reports.
+fn count_key_reports<'a>(
+    reports: impl Iterator<Item = &'a MirrorReport>,
+) -> (Vec<(u64, Vec<u8>)>, NamesByGroup) {
     // Key reports are interned, so comparing their addresses is enough.
     let mut by_address = BTreeMap::new();
     for report in reports {
-        let (count, _) = by_address.entry(report.keys.as_ptr()).or_insert((0, &report.keys));
+        let (count, _, names) =
+            by_address.entry(report.keys.as_ptr()).or_insert((0, &report.keys, Vec::new()));
         *count += 1;
+        add_name(names, report);
     }
     let mut distinct = Vec::from_iter(by_address.into_values());
     sort::by(&mut distinct, |a, b| b.cmp(a));
 
     let mut counted = Vec::new();
     let mut total_bytes = 0;
-    for (count, keys) in distinct {
+    for &(count, keys, _) in &distinct {
         total_bytes += keys.len();
         let keys = if total_bytes <= KEYS_BYTES_MAX { keys.to_vec() } else { Vec::new() };
         counted.push((count, keys));
     }
-    counted
+    (counted, distinct.into_iter().take(GROUPS_MAX).map(|(.., names)| names).collect())
 }
 
 #[cfg(test)]

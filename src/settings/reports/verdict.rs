@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::rows::ReplicaRow;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 
@@ -36,10 +37,17 @@ pub(crate) struct Verdict {
     /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
     /// Whether a client such as `spinney set` should undo this edit, because a replica with a guard
-    /// had applied all earlier edits but refuses this edit. False if another replica with a guard may have
-    /// accepted the edit, if the edit is not one transaction within the directory, or if a newer edit has
-    /// followed. Of nested directories that qualify, only the innermost gets `true`.
+    /// had applied all earlier edits but refuses this edit, or because of `expiring`. One undo takes back the
+    /// whole edit, so only one of its verdicts gets `true`.
     pub(crate) take_back: bool,
+    /// Why the edit should stay although replicas refuse it, as a clause that can follow "because".
+    pub(crate) stays_because: Option<String>,
+    /// A key to which the edit has given a TTL, although a replica guards the directory. A guard refuses such a write,
+    /// but only if it passes through the guard's own process.
+    pub(crate) expiring: Option<Key>,
+    /// The replicas that refuse the edit or have not reported on it.
+    #[serde(default)]
+    pub(crate) lagging: Vec<ReplicaRow>,
     /// Keys that the edit has written but that no running replica reads, which suggests a typo. Each comes
     /// with the most similar key that is read, if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,

@@ -9,7 +9,7 @@ use crate::settings::reader::SettingsReader;
 use crate::settings::reports::fleet::history::DirectoryHistory;
 use crate::settings::reports::fleet::{ReplicaGroup, copies, high_water_mark};
 use crate::settings::reports::origin::ReportedOrigin;
-use crate::settings::reports::summary::MirrorCounts;
+use crate::settings::reports::summary::{MirrorCounts, MirrorNames};
 use crate::settings::{Problem, Secret};
 use crate::store::Store;
 
@@ -48,7 +48,7 @@ fn the_encoding_of_counts_is_stable_and_drops_groups_beyond_the_size_limit() {
         progress: SettingsProgress { active: Index::new(7), problem },
         has_guard: true,
     };
-    let counts = MirrorCounts { groups: vec![group], others: 3 };
+    let counts = MirrorCounts { groups: vec![group], others: 3, names: MirrorNames::default() };
     assert_eq!(counts.clone().encode(100), b"\x06\x01\x02\x07\x01\x02/a\x09\x01x\x01\x03");
     assert_eq!(counts.encode(10), b"\x06\x00\x05");
 }

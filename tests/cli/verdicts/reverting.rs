@@ -94,7 +94,21 @@ fn an_edit_that_only_replicas_without_a_guard_refuse_stays() {
 }
 
 #[test]
-fn an_import_is_reverted_only_if_it_is_one_transaction_in_one_directory() {
+fn a_ttl_is_taken_back_only_under_a_guard() {
+    let fleet = Fleet::new();
+    let _unguarded = fleet.replica::<App>(|mirror| mirror.settings("/app"));
+    assert_eq!(fleet.run(&["set", "--ttl", "1000", "/app/greeting", "Hi"]).0, 0);
+
+    let _guarded = fleet.guarded::<App>();
+    for words in [&["set", "--ttl", "1000", "/app/pool", "30"][..], &["updatedir", "--ttl", "1000", "/app"]] {
+        let (code, _, err) = fleet.run(words);
+        assert!(code == 4 && err.contains("cannot have a TTL") && err.contains(REVERTED), "{words:?}: {err}");
+        assert_eq!(["/app", "/app/pool"].map(|key| fleet.store.get(key).unwrap().deadline()), [None, None]);
+    }
+}
+
+#[test]
+fn an_import_is_reverted_only_if_it_is_one_transaction() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
     let json = r#"{"greeting": "Hi", "pool": "2O"}"#;
@@ -103,20 +117,19 @@ fn an_import_is_reverted_only_if_it_is_one_transaction_in_one_directory() {
     assert!(fleet.store.get("/app/greeting").is_err());
 
     let with_other_key = r#"{"app": {"pool": "2O"}, "other": "1"}"#;
-    for (key, json, flags) in [
-        ("/app", json, &["--verify", "--one-by-one"][..]),
-        ("/", with_other_key, &["--verify"]),
-        ("/", with_other_key, &["--verify", "--one-by-one"]),
-    ] {
+    let (code, _, err) = fleet.import("/", with_other_key, &["--verify"]);
+    assert!(code == 4 && err.contains(REVERTED), "{err}");
+    assert!(fleet.value("/app/pool") == "20" && fleet.store.get("/other").is_err());
+
+    let flags = &["--verify", "--one-by-one"];
+    for (key, json) in [("/app", json), ("/", with_other_key)] {
         let before = fleet.store.index().to_string();
         let (code, _, err) = fleet.import(key, json, flags);
         assert!(code == 4 && err.contains("stored, but refused"), "{json} {flags:?}: {err}");
         assert_eq!(fleet.value("/app/pool"), "2O");
 
         // Several writes are several edits, of which `undo` would take back only one.
-        let advice =
-            if flags.contains(&"--one-by-one") { "to see the edits: " } else { "to undo the edit: " };
-        assert!(err.contains(advice), "{err}");
+        assert!(err.contains("to see the edits: "), "{err}");
         assert_eq!(fleet.run(&["revert", "/", "--to", &before]).0, 0);
         assert!(fleet.store.get("/app/greeting").is_err());
     }
