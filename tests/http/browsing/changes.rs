@@ -62,7 +62,9 @@ fn a_stream_ends_as_soon_as_a_role_changes() {
     manage(site.address, "roles/app", json!({"role": "app", "revoke": {"kv": {"read": ["/a*"]}}}));
 
     // In its whole lifetime, a stream sends about 40 heartbeats.
-    assert!(stream.count() < 20);
+    let lines = Vec::from_iter(stream);
+    assert!(lines.len() < 20);
+    assert_eq!(lines.last().unwrap()["auth_changed"], true);
 }
 
 #[test]

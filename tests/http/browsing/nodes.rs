@@ -81,7 +81,7 @@ fn bad_requests_get_the_errors_of_keys() {
         ("search", 400, 209),
         ("search?q=", 400, 209),
         ("search?q=%FF", 400, 209),
-        (&format!("search?q={:257}", 0).replace(' ', "a"), 400, 209),
+        (&format!("search?q={:1025}", 0).replace(' ', "a"), 400, 209),
         ("changes?after=x", 400, 203),
     ] {
         let (got, body) = site.call(route);
@@ -133,7 +133,7 @@ fn a_filter_covers_all_readable_children() {
     let mut site = Site::with(&["/d/a", "/d/a-Web", "/d/ab", "/d/awebs/x", "/d/web"]);
     let page = site.get("nodes/d?filter=WEB&offset=1&limit=1");
     assert_eq!((keys(&page["children"]), &page["total"]), (vec!["/d/awebs"], &json!(3)));
-    assert_eq!(site.call(&format!("nodes/d?filter={}", "x".repeat(257))).0, 400);
+    assert_eq!(site.call(&format!("nodes/d?filter={}", "x".repeat(1025))).0, 400);
 
     site.restrict(&["/d/a*"]);
     assert_eq!(keys(&site.get("nodes/d?filter=web")["children"]), ["/d/a-Web", "/d/awebs"]);

@@ -149,6 +149,47 @@ fn an_undo_is_reviewed_and_names_a_key_that_has_changed_since() {
 }
 
 #[test]
+fn a_review_names_the_directory_whose_ttl_comes_first() {
+    let site = Site::with(&[]);
+    site.store.put("/short").dir().ttl(TTL).send().unwrap();
+    site.store.put("/long").dir().ttl(2 * TTL).send().unwrap();
+    site.store.txn().set("/short/a", 1).set("/long/a", 1).commit().unwrap();
+    site.store.put("/long/brief").ttl(TTL / 2).send().unwrap();
+
+    for (from, to, expires_with, outlives) in [
+        ("/long/a", "/short/b", &["/short"][..], &[][..]),
+        ("/short/a", "/long/b", &["/long"], &["/short"]),
+        ("/long", "/short/long", &["/short"], &[]),
+        ("/short", "/long/short", &[], &[]),
+        ("/long/brief", "/short/brief", &[], &[]),
+    ] {
+        let review = site.review(&json!({"copy": {"from": from, "to": to}}));
+        assert_eq!(keys(&review["expires_with"]), expires_with, "{from} to {to}");
+        assert_eq!(review["outlives"], json!(outlives), "{from} to {to}");
+    }
+
+    // A directory that is deleted and written again loses its TTL.
+    let drafts = [site.draft("/short", None), site.draft("/short/a", Some("2"))];
+    assert_eq!(site.review(&json!({"drafts": drafts}))["outlives"], json!(["/short"]));
+    assert_eq!(site.get("nodes/short/new/key?planned=true")["expires_with"]["key"], "/short");
+}
+
+#[test]
+fn a_conflict_names_its_edit_only_to_a_reader_of_the_key() {
+    let mut site = Site::with(&["/own/a", "/blind/a", "/blind/b"]);
+    let drafts = ["/blind/a", "/blind/b", "/own/a"].map(|key| site.draft(key, Some("mine")));
+    site.store.txn().set("/blind/a", 2).delete("/blind/b").delete("/own/a").note("why").commit().unwrap();
+    site.restrict(&["/own/*"]);
+    manage(site.address, "roles/app", json!({"role": "app", "grant": {"kv": {"write": ["/*"]}}}));
+
+    let conflicts = site.review(&json!({"drafts": drafts}))["conflicts"].take();
+    assert_eq!(
+        [0, 1, 2].map(|position| conflicts[position]["edit"]["note"].as_str()),
+        [None, None, Some("why")]
+    );
+}
+
+#[test]
 fn the_route_for_reverts_previews_and_makes_a_revert_in_parts() {
     let site = Site::of(Store::builder().transaction_bytes(500).open().unwrap());
     for number in 0..30 {

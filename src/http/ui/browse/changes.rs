@@ -172,17 +172,19 @@ impl http_body::Body for ChangesBody {
             let from = self.after;
             let keys = self.advance();
             let edited = self.edited_keys(from);
-            if !self.visible_at_start.is_current(&self.store) {
+            let has_auth_changed = !self.visible_at_start.is_current(&self.store);
+            if has_auth_changed {
                 self.end = now;
             }
             let has_changes = !edited.is_empty() || keys.as_ref().is_none_or(|keys| !keys.is_empty());
-            if has_changes || now >= self.next_heartbeat {
+            if has_changes || has_auth_changed || now >= self.next_heartbeat {
                 self.next_heartbeat = now + SILENCE_MAX;
                 let body = json!({
                     "index": self.after.get(),
                     "now": self.store.now().get(),
                     "has_leader": self.store.works_with_leader(),
                     "reset": keys.is_none().then_some(true),
+                    "auth_changed": has_auth_changed.then_some(true),
                     "keys": keys.unwrap_or_default(),
                     "edited": edited,
                 });

@@ -18,7 +18,7 @@ use crate::http::transport::response::ApiResponse;
 use crate::http::v2::error::ApiError;
 use crate::settings::Outline;
 use crate::state::watch::Filter;
-use crate::store::Store;
+use crate::store::{Store, View};
 
 /// The number of changes that a response lists for each edit. An import can consist of many thousands.
 const CHANGES_PER_EDIT: usize = 10;
@@ -83,6 +83,30 @@ pub(super) fn origin_of(store: &Store, index: Index) -> Option<Value> {
     let recent = store.newest_until(index);
     let change = recent.changes.iter().find(|change| change.index() == index)?;
     Some(json!({"index": index.get(), "time": change.time.get()}))
+}
+
+/// Describes the write that has made `key` what it is in `view`, if the history knows it and the user may see it.
+pub(super) fn last_edit_of(store: &Store, view: &View, key: &Key, visible: &Visibility) -> Option<Value> {
+    let node = view.root().descendant(key);
+    if let Some(file) = node.filter(|node| !node.is_dir()) {
+        return origin_of(store, file.modified()).filter(|_| visible.contains(file));
+    }
+    if !visible.may_read(key) && !visible.may_read_some_below(key) {
+        return None;
+    }
+
+    let filter = Filter { key: key.clone(), recursive: true, hidden: true };
+    let is_shown = |change: &Change| filter.matches_key(change) && visible.contains(&change.node);
+    let edit = store.engine().state().edits().edits(view.index(), is_shown).next()?;
+
+    // The end of a key that a process has kept alive is no edit.
+    let last = edit.changes.last()?;
+    if node.is_none() && !(last.action.is_removal() && key.is_within(last.key())) {
+        return None;
+    }
+    let mut fields = heading(&edit);
+    fields["expired"] = (last.action == Action::Expire).then_some(true).into();
+    Some(fields)
 }
 
 fn heading(edit: &Edit) -> Value {

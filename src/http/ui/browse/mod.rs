@@ -13,6 +13,7 @@
 mod changes;
 pub(crate) mod cluster;
 mod edits;
+mod lifetime;
 mod locks;
 mod nodes;
 mod review;
@@ -116,6 +117,10 @@ async fn read(
         let parameters = parameters(uri.query())?;
         let parameters = &ParameterReader(&parameters);
         let limit = read_limit(parameters.number("limit", 209)?)?;
+        if parameters.flag("planned")? {
+            visible.refresh(&store)?;
+            return nodes::planned(&store, &key).map(json);
+        }
 
         // The parameter `index` selects the node as it was after that change.
         let ReadResult { node, index, now } = store.read(&key);

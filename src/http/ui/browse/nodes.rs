@@ -7,17 +7,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::lifetime::ExpiringDirectory;
 use super::search::{TEXT_BYTES_MAX, lower_case};
 use super::visible::Visibility;
 use super::{BrowseRequest, edits};
 use crate::base::model::event::{Action, Change};
-use crate::base::model::key;
+use crate::base::model::key::Key;
 use crate::base::node::list::{item_rank, sort_items};
 use crate::base::node::{Children, Node};
 use crate::compat::{json_writer, key_encoding};
 use crate::http::v2::error::ApiError;
 use crate::settings::Outline;
 use crate::state::tree::v3;
+use crate::store::Store;
 
 /// Values in a list are truncated to about this many bytes, which is more than a row of the web page can
 /// show.
@@ -52,7 +54,7 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
         body["edit"] = edits::origin_of(store, node.modified()).into();
     }
     if parameters.0.first("index").is_none() {
-        body["expires_with"] = expiring_ancestor(format.root, node).into();
+        body["expires_with"] = json!(ExpiringDirectory::of(format.root, node));
     }
     let Some(children) = node.entries() else { return Ok(body) };
 
@@ -87,11 +89,14 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     Ok(body)
 }
 
-/// Describes the directory above `node` whose TTL runs out first, unless `node` expires even sooner.
-fn expiring_ancestor(root: &Node, node: &Node) -> Option<Value> {
-    let paths = std::iter::successors(key::parent(node.key()), |path| key::parent(path));
-    let (deadline, path) = paths.filter_map(|path| Some((root.descendant(path)?.deadline()?, path))).min()?;
-    node.deadline().is_none_or(|own| deadline < own).then(|| json!({"key": path, "expires": deadline.get()}))
+/// Describes what a new file at `key` would be. Fails if the store does not accept such a key.
+pub(super) fn planned(store: &Store, key: &Key) -> Result<Value, ApiError> {
+    store.txn().set(key, "").into_operations()?;
+    let view = store.view();
+    Ok(json!({
+        "secret": Outline::read(&view, key).is_secret(key).then_some(true),
+        "expires_with": ExpiringDirectory::above(view.root(), key, None),
+    }))
 }
 
 /// The children that a request can list, in the order in which they are shown.

@@ -15,8 +15,8 @@ pub(super) const NODES_MAX: usize = 2_000_000;
 const SEARCHED_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum length of the search text. It is limited because the time spent on each node grows with this
-/// length.
-pub(super) const TEXT_BYTES_MAX: usize = 256;
+/// length. It fits the 256 characters of the page's search box in any script.
+pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
 /// An excerpt of a value starts this many characters before the match, which is few enough that a narrow row
 /// still shows the match.
@@ -27,8 +27,12 @@ const CONTEXT_CHARACTERS: usize = 30;
 pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let text = request.parameters.0.first("q").and_then(|text| str::from_utf8(text).ok());
     let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(lower_case);
-    let invalid =
-        || ApiError::without_index(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
+    let invalid = || {
+        ApiError::without_index(
+            209,
+            format!("the search text must have 1 to {TEXT_BYTES_MAX} bytes of UTF-8"),
+        )
+    };
     let text = text.ok_or_else(invalid)?;
 
     let mut matches = Vec::new();

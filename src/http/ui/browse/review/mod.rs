@@ -11,6 +11,7 @@
 //! different members. The conditions of [`parts`] cover the short time from that plan until the write is
 //! applied.
 
+mod expiry;
 mod plan;
 mod report;
 mod request;

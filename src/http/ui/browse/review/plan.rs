@@ -1,11 +1,13 @@
 //! Turns an intent into operations, checks the user's permissions, and tries the operations on a copy of the
 //! tree.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use super::request::{Draft, DraftKind, Intent, Relocation, ReviewRequest, invalid};
 use crate::base::model::codec;
+use crate::base::model::edit::Edit;
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
@@ -13,9 +15,10 @@ use crate::base::node::Node;
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::auth::{Access, EffectivePermissions};
+use crate::http::ui::browse::lifetime::directories_with_ttl;
 use crate::http::v2::error::ApiError;
 use crate::http::v2::keys::undo::permitted_edit;
-use crate::settings::Outline;
+use crate::settings::{self, Outline};
 use crate::state::tree::{self, Command, Operation, Role, Transaction, is_permanent};
 use crate::store::{Put, Store, View, block_on, parts};
 
@@ -38,6 +41,8 @@ pub(super) enum PlanOutcome {
 pub(super) struct WritePlan {
     /// The tree on which the write was planned.
     pub(super) view: View,
+    /// The root of the tree after the write.
+    pub(super) result: Node,
     /// The conditional transactions that make the write. Unless it is large, there is only one.
     pub(super) parts: Vec<Command>,
     /// The effect of each operation in `parts`.
@@ -77,7 +82,8 @@ pub(super) fn plan(
             };
             match planned {
                 Err(Error::CompareFailed { key, .. }) => {
-                    return Ok(PlanOutcome::Conflicts { view, keys: vec![key], is_done: false });
+                    let is_done = planner.is_undone(&edit);
+                    return Ok(PlanOutcome::Conflicts { view, keys: vec![key], is_done });
                 }
                 planned => planned?,
             }
@@ -94,14 +100,15 @@ pub(super) fn plan(
     store.engine().check(&command).map_err(|error| planner.hide_copied_secrets(&request.intent, error))?;
 
     let mut effects = Vec::new();
-    tree::preview(view.root().clone(), view.index(), store.now(), transaction.clone(), |one| {
+    let result = tree::preview(view.root().clone(), view.index(), store.now(), transaction.clone(), |one| {
         effects.push(one)
     })?;
+    settings::check_ttls(store, effects.iter().map(|effect| &*effect.change))?;
 
     let bytes_max = store.engine().config().transaction_bytes;
     let parts = parts::split(&view, transaction.operations, &request.note, bytes_max);
-    let token = token_of(&request.intent, &effects);
-    Ok(PlanOutcome::Ready(WritePlan { view, parts, effects, token }))
+    let token = token_of(&request.intent, &effects, &result);
+    Ok(PlanOutcome::Ready(WritePlan { view, result, parts, effects, token }))
 }
 
 struct Planner<'a> {
@@ -225,6 +232,38 @@ impl Planner<'_> {
         }
     }
 
+    /// Whether the keys of `edit` are as they were before it.
+    fn is_undone(&self, edit: &Edit) -> bool {
+        let log = self.store.engine().state().edits();
+        let effects = Vec::from_iter(log.known_between(edit.previous, edit.index).cloned());
+        drop(log);
+
+        // The effects come newest first, so the oldest version of each key remains.
+        let mut before = BTreeMap::new();
+        for effect in &effects {
+            before.insert(effect.change.key(), None);
+            before.extend(replaced_nodes(effect).map(|node| (node.key(), Some(node))));
+        }
+
+        let is_restored = |(key, old): (&&Key, &Option<&Node>)| match (old, self.node(key)) {
+            (Some(old), Some(current)) => {
+                !self.permissions.hides(current)
+                    && old.is_dir() == current.is_dir()
+                    && old.value() == current.value()
+                    && old.deadline().is_some() == current.deadline().is_some()
+            }
+            // An undo brings back neither locks nor what has expired.
+            (Some(old), None) => subtree(old).all(|node| {
+                node.is_kept_alive()
+                    || node.is_implicit_dir()
+                    || node.ttl_at(self.store.now()) == Some(Duration::ZERO)
+            }),
+            // A new directory stays if other keys are in it.
+            (None, current) => current.is_none_or(Node::is_dir),
+        };
+        !before.is_empty() && before.iter().all(is_restored)
+    }
+
     fn is_saved(&self, draft: &Draft) -> bool {
         let Some(node) = self.node(&draft.key) else { return draft.kind == DraftKind::Remove };
         let has_lifetime = draft.ttl.is_none_or(|ttl| (ttl == 0) == is_permanent(node));
@@ -279,7 +318,7 @@ impl Planner<'_> {
                 let put = if draft.kind == DraftKind::Mkdir {
                     put.dir().if_absent()
                 } else {
-                    put.value(draft.value())
+                    put.value(draft.value()).secret_if(draft.secret)
                 };
                 with_ttl(if keeps_lease { put.keep_lease() } else { put }, ttl)
             });
@@ -344,7 +383,7 @@ impl Planner<'_> {
     }
 
     fn revert(&self, key: &Key, index: Index) -> Result<Vec<Operation>, ApiError> {
-        let operations = self.store.plan_revert(key, index, self.view)?;
+        let mut operations = self.store.plan_revert(key, index, self.view)?;
 
         // The permissions were checked for the node as it is now, but at `index` a file may have been a
         // directory, or the reverse.
@@ -365,7 +404,33 @@ impl Planner<'_> {
                 }
             }
         }
+
+        if self.node(key).is_some()
+            && matches!(operations.last(), Some(Operation::Delete(last)) if last.key == *key)
+        {
+            operations.extend(self.remove_new_parents(key, index)?);
+        }
         Ok(operations)
+    }
+
+    /// Plans the removal of the directories that hold nothing but `key`, and did not exist at `index`.
+    fn remove_new_parents(&self, key: &Key, index: Index) -> Result<Vec<Operation>, ApiError> {
+        let is_left_over = |dir: &Key| {
+            // An implicit directory goes with its last key.
+            let holds_only_key = |node: &Node| {
+                !node.is_implicit_dir() && node.entries().is_some_and(|children| children.len() == 1)
+            };
+            !dir.is_root()
+                && self.node(dir).is_some_and(holds_only_key)
+                && self.require(Access::ReadAll, dir).and(self.require(Access::WriteAll, dir)).is_ok()
+                && matches!(self.store.get_at(dir, index), Ok(None))
+        };
+
+        let mut transaction = self.store.txn();
+        for dir in std::iter::successors(key.parent(), Key::parent).take_while(is_left_over) {
+            transaction = transaction.remove(&dir, |delete| delete.dir());
+        }
+        Ok(transaction.into_operations()?)
     }
 }
 
@@ -393,7 +458,7 @@ fn with_ttl(put: Put<'_>, ttl: Option<Duration>) -> Put<'_> {
 
 /// Hashes what `effects` do. It leaves out what heartbeats change: deadlines, and the indexes and values of
 /// existing keys with a TTL or a lease. Otherwise, a review of such keys would be outdated before it is read.
-fn token_of(intent: &Intent, effects: &[Effect]) -> String {
+fn token_of(intent: &Intent, effects: &[Effect], result: &Node) -> String {
     let copies_values = matches!(intent, Intent::Copy(_) | Intent::Rename(_));
     let mut hasher = blake3::Hasher::new();
     for effect in effects {
@@ -405,7 +470,8 @@ fn token_of(intent: &Intent, effects: &[Effect]) -> String {
         let new = &effect.change.node;
         if !effect.change.action.is_removal() {
             let value = if copies_values && !is_permanent(new) { &[][..] } else { new.value() };
-            let lifetime = (new.deadline().is_some(), new.lease());
+            let expires_with = Vec::from_iter(directories_with_ttl(result, new.key()).map(|(_, dir)| dir));
+            let lifetime = (new.deadline().is_some(), new.lease(), expires_with);
             hasher.update(&codec::encode(&("new", new.key(), new.is_dir(), lifetime, codec::Slice(value))));
         }
     }

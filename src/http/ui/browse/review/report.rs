@@ -3,12 +3,14 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::expiry::{self, InheritedExpiry};
 use super::plan::{PlanOutcome, WritePlan, replaced_nodes, subtree};
 use super::request::{Intent, Relocation, ReviewRequest};
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::{Children, Node};
+use crate::http::ui::browse::edits::last_edit_of;
 use crate::http::ui::browse::nodes::{ChangeFormat, NodeFormat, PREVIEW_BYTES, is_kept_alive};
 use crate::http::ui::browse::read_limit;
 use crate::http::ui::browse::visible::Visibility;
@@ -56,7 +58,11 @@ pub(super) fn describe(
         PlanOutcome::Conflicts { keys, is_done, .. } => {
             let mut format = ChangeFormat::new(nodes, request.reveal);
             let conflicts = keys.iter().map(|key| {
-                json!({"key": key.as_str(), "node": view.root().descendant(key).map(|node| format.stored(node))})
+                json!({
+                    "key": key.as_str(),
+                    "node": view.root().descendant(key).map(|node| format.stored(node)),
+                    "edit": last_edit_of(store, view, key, visible),
+                })
             });
             json!({"conflicts": Vec::from_iter(conflicts), "done": is_done})
         }
@@ -91,6 +97,9 @@ fn describe_plan(
         listed.into_iter().skip(request.offset).take(read_limit(request.limit)?)
     {
         let mut fields = format.change(change);
+        let inherited = InheritedExpiry::of(&request.intent, plan, change);
+        fields["expires_with"] = json!(inherited.expires_with);
+        fields["outlives"] = inherited.outlives.into();
         if later > 0 {
             fields["later"] = later.into();
         }
@@ -106,12 +115,15 @@ fn describe_plan(
     };
     queues_left_alone.retain(|queue| nodes.visible.may_read_all_below(queue));
 
+    let (expires_with, outlives) = expiry::summarize(&request.intent, plan);
     let mut removed = plan.effects.iter().filter_map(|effect| effect.removed.as_ref());
     Ok(json!({
         "token": plan.token,
         "total": plan.effects.len(),
         "changes": changes,
         "keys": totals,
+        "expires_with": expires_with,
+        "outlives": outlives,
         "ending": Vec::from_iter(ending.into_iter().map(|file| describe_ending(file, &plan.view, nodes.settings))),
         "unreadable": removed.any(|dir| !nodes.visible.may_read_all_below(dir.key())),
         "recorded": plan.effects.iter().any(is_edit),
@@ -212,6 +224,9 @@ impl<'a> ChosenEdit<'a> {
     fn count_later(&self, effect: &Effect, current: &View) -> usize {
         let is_leaf = |node: &Node| node.entries().is_none_or(Children::is_empty);
         let key = effect.change.key();
+        if !key.is_within(self.key) {
+            return 0;
+        }
         let after_edit = self.result.as_ref().and_then(|top| top.descendant(&key[self.key.len()..]));
 
         match &effect.change.prev_node {

@@ -86,6 +86,11 @@ pub(super) struct Draft {
     pub(super) ttl: Option<u64>,
     /// The node that the user has started from. `None` for a new key.
     pub(super) seen: Option<SeenNode>,
+    /// The directory whose TTL was to end the key when the user began to edit it.
+    pub(super) expires_with: Option<String>,
+    /// Whether the user has started from a secret, which may have been deleted since.
+    #[serde(default)]
+    pub(super) secret: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -136,6 +141,13 @@ impl ReviewRequest {
             }
         }
         Ok(request)
+    }
+}
+
+impl Intent {
+    pub(super) fn draft_of(&self, key: &Key) -> Option<&Draft> {
+        let Self::Drafts(drafts) = self else { return None };
+        drafts.binary_search_by(|draft| draft.key.cmp(key)).ok().map(|position| &drafts[position])
     }
 }
 
