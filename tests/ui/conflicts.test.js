@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { eventually } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { button, edit, expectTexts, go, see } from "./support/tab.js";
+import { button, edit, expectTexts, go, holdChecks, see } from "./support/tab.js";
 
 const { open, store } = await suite({ members: 1 });
 
@@ -116,6 +116,7 @@ test("the deletion of a key with a v3 lease names it, and leaves the lease", asy
 test("a rename that another client has imitated is a conflict", async (t) => {
   await store.set({ "/rr/a": "mine" });
   const page = await open(t, "keys/rr/a");
+  await holdChecks(page);
   await button(page, "Rename…").click();
   await page.getByLabel("New key").fill("b");
   await button(page, "Continue").click();
@@ -168,4 +169,21 @@ test("the review shows that indenting changes the lines of a value", async (t) =
   await button(page, "Review").click();
   await expectTexts(page.locator("dialog del"), ['{"a":1}']);
   await expectTexts(page.locator("dialog ins"), ["{", '  "a": 2', "}"]);
+});
+
+test("a conflict names the other edit, and the keyboard stays in the dialog", async (t) => {
+  await store.set({ "/named/changed": "1", "/named/deleted": "1" });
+  const page = await open(t, "keys");
+  await edit(page, "/named/changed", "mine");
+  await edit(page, "/named/deleted", "mine");
+  const changed = await store.set({ "/named/changed": "2" }, "<i>urgent</i>");
+  const deleted = await store.txn([{ remove: "/named/deleted" }], "unused");
+  await button(page, "Review").click();
+  for (const [{ index }, note] of [[changed, "<i>urgent</i>"], [deleted, "unused"]]) {
+    const card = page.locator(".conflict").first();
+    await see(card, new RegExp(`Edit ${index}, .* through member n1: “${note}”`));
+    await button(card, "Keep mine").press("Enter");
+    await page.locator("dialog .body:focus").waitFor();
+  }
+  await see(page, "Ready to save.");
 });

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { eventually } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { button, edit, expectTexts, go, row, see } from "./support/tab.js";
+import { button, create, edit, expectTexts, go, rename, row, see } from "./support/tab.js";
 
 const { open, store } = await suite({ members: 1 });
 
@@ -12,13 +12,14 @@ const { open, store } = await suite({ members: 1 });
  * Holds back the next request to `url`. The returned function waits until that request has been made.
  * @param {import("playwright-core").Page} page
  * @param {RegExp} url
+ * @param {string} [bodyPart] Only a request whose body contains this text counts.
  */
-async function holdRequest(page, url) {
+async function holdRequest(page, url, bodyPart = "") {
   /** @type {import("playwright-core").Route | undefined} */
   let held;
   await page.route(url, async (route) => {
-    if (held) await route.fallback();
-    held ??= route;
+    if (held || !(route.request().postData() ?? "").includes(bodyPart)) await route.fallback();
+    else held = route;
   });
   return () => eventually(() => held ?? assert.fail(`no request to ${url}`));
 }
@@ -69,7 +70,7 @@ test("a slow save says that it is waiting, and reports a failure after its dialo
   await button(page, "Review").click();
   await see(page, "Ready to save.");
 
-  const held = await holdRequest(page, /v1\/.*review/);
+  const held = await holdRequest(page, /v1\/.*review/, "confirm");
   await button(page, "Save").click();
   const request = await held();
   await see(page, "Waiting for the server…");
@@ -117,4 +118,28 @@ test("a single slow response does not delay the next change", async (t) => {
   await store.set({ "/slow": "2" });
   await setClock(3000);
   await expectTexts(page.locator("pre"), ["2"]);
+});
+
+test("a long search term works, and a name that is too long can be corrected", async (t) => {
+  const text = "設定".repeat(50);
+  await store.set({ "/long/key": text });
+  const page = await open(t, "keys");
+  await page.getByLabel("Search names and values").fill(text);
+  await page.keyboard.press("Enter");
+  await row(page, "/long/key").waitFor();
+
+  const dialog = page.getByRole("dialog");
+  await create(page, "/long", "n".repeat(5000));
+  await see(dialog, /This name cannot be used\. Key of 5006 bytes exceeds the limit/);
+  await page.getByLabel("Name", { exact: true }).fill("設".repeat(50_000));
+  await button(page, "Continue").click();
+  await see(dialog, "This name cannot be used. It is too long.");
+  await button(page, "Cancel").click();
+
+  await rename(page, "/long/key", "n".repeat(5000));
+  await see(dialog, "This name cannot be used.");
+  await button(page, "Cancel").click();
+  await create(page, "/long", "key/below");
+  await button(page, "Review").click();
+  await see(dialog, "/long/key has a value, so it cannot contain keys");
 });

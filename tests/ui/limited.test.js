@@ -35,7 +35,7 @@ test("the user sees the replicas, and an edit is applied, or refused and taken b
   await expectTexts(row(page, "/app/workers").locator(".badge"), ["store"]);
 
   // On a busy machine, the page could otherwise report that the replica did not answer.
-  await page.route(/\/v1\/verdict/, async (route) => {
+  await page.route(/\/v1\/verdict(?!.*wait=false)/, async (route) => {
     const path = route.request().url().slice(cluster.urls[0].length + 1);
     await eventually(async () => assert.ok((await root.call("GET", path)).verdicts[0].is_final));
     await route.continue();
@@ -44,7 +44,7 @@ test("the user sees the replicas, and an edit is applied, or refused and taken b
   await edit(page, "/app/workers", "0");
   await button(page, "Review").click();
   await button(page, "Save").click();
-  await see(page.getByRole("dialog"), "1 of 1 replica refused the edit. It was reverted automatically.");
+  await see(page.getByRole("dialog"), /1 of 1 replica refused edit \d+\. It was reverted automatically/);
   await see(page.getByRole("dialog"), "at least one worker is needed");
   assert.equal(await root.get("/app/workers"), "7");
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PROGRAM, eventually, start } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, expectTexts, go, see } from "./support/tab.js";
+import { assertAccessible, button, edit, expectTexts, go, holdChecks, see } from "./support/tab.js";
 
 // With these limits, a directory of 100 KB exceeds a transaction, and one of 600 KB exceeds the history.
 const flags = ["--transaction-bytes", "65536", "--history-bytes", "2000000"];
@@ -39,15 +39,39 @@ async function reviewDeletion(page, key) {
  * @param {Page} page
  */
 async function saveAndLoseResponse(page) {
+  await holdChecks(page, { loseResponse: true });
   await button(page, "Review").click();
   await see(page, "Ready to save.");
-  await page.route(/\/v1\/review/, async (route) => {
-    await store.call("POST", "spinney/v1/review", route.request().postDataJSON());
-    await route.abort();
-  }, { times: 1 });
   await button(page, "Save").click();
+  await see(page, "These changes are already saved.");
+}
+
+/**
+ * Drops the response to the next write, and keeps the page from finding out what has become of it until the
+ * user tries again.
+ * @param {Page} page
+ * @param {() => Promise<unknown>} confirm Opens a review and confirms it.
+ */
+async function loseResponseUnnoticed(page, confirm) {
+  let writes = 0;
+  await page.route(/\/v1\/review/, async (route) => {
+    const isWrite = Boolean(route.request().postDataJSON().confirm);
+    if (isWrite) writes += 1;
+    if (writes !== 1) return route.fallback();
+    if (!isWrite) return undefined;
+
+    await route.fetch();
+    return route.abort();
+  });
+  await confirm();
   await see(page, "may or may not have taken effect");
   assert.equal(await page.getByText("Ready to save.").count(), 0);
+}
+
+/** @param {Page} page */
+async function reviewAndSave(page) {
+  await button(page, "Review").click();
+  await button(page, "Save").click();
 }
 
 test("a deletion counts all keys, names what ends, and is saved amid heartbeats", async (t) => {
@@ -168,14 +192,15 @@ test("a save whose response was lost is not denied at the next try", async (t) =
   await store.set({ "/lost": "1" });
   const page = await open(t, "keys");
   await edit(page, "/lost", "2");
-  await saveAndLoseResponse(page);
+  await loseResponseUnnoticed(page, () => reviewAndSave(page));
   await button(page, "Save").click();
   await see(page, "Saved 1 edit. The changes had already been written.");
   await expectTexts(page.locator("pre"), ["2"]);
 
-  // The user may also close the dialog first.
+  // The open dialog finds out by itself, and so does the next one.
   await edit(page, "/lost", "3");
   await saveAndLoseResponse(page);
+  assert.equal(await page.getByText("may or may not").count(), 0);
   await button(page, "Cancel").click();
   await button(page, "Review").click();
   await button(page, "Done").click();
@@ -183,11 +208,38 @@ test("a save whose response was lost is not denied at the next try", async (t) =
 
   // If another client has overwritten the key since, the page cannot know.
   await edit(page, "/lost", "4");
-  await saveAndLoseResponse(page);
+  await loseResponseUnnoticed(page, () => reviewAndSave(page));
   await store.set({ "/lost": "5" });
   await button(page, "Save").click();
   await see(page, "Your last attempt may have been written.");
   assert.equal((await store.call("GET", "spinney/v1/edits/lost")).edits.length, 5);
+
+  // That attempt explains no later conflict, not even on the same key.
+  await button(page, "Keep theirs").click();
+  await edit(page, "/lost", "6");
+  await store.set({ "/lost": "7" });
+  await button(page, "Review").click();
+  await page.locator(".conflict").waitFor();
+  assert.equal(await page.getByText("may be your own").count(), 0);
+});
+
+test("an undo whose response was lost is not taken for another client's change", async (t) => {
+  await store.set({ "/again/a": "1", "/again/dir/b": "1" });
+  const operations = [{ set: "/again/a", value: "2" }, { set: "/again/new/c", value: "2" }];
+  await store.txn([...operations, { remove: "/again/dir", recursive: true }], "to be undone");
+  const page = await open(t, "history/again");
+  const undo = button(page.getByRole("listitem").filter({ hasText: "to be undone" }), "Undo…");
+  await loseResponseUnnoticed(page, async () => {
+    await undo.click();
+    await button(page, "Undo").click();
+  });
+  await button(page, "Undo").click();
+  await see(page, "was undone. The changes had already been written.");
+
+  await undo.click();
+  await see(page, "There is nothing to undo.");
+  await store.set({ "/again/dir/b": "3" }, "really changed");
+  await see(page.getByRole("dialog"), "has changed since this edit.");
 });
 
 test("random edits, deletions and reverts change exactly the keys that the dialog shows", async (t) => {

@@ -4,21 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { eventually } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { button, edit, expectTexts, go, row, save, see } from "./support/tab.js";
+import { button, create, edit, expectTexts, go, holdChecks, row, save, see } from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
-
-/**
- * @param {import("./support/tab.js").Page} page
- * @param {string} dir
- * @param {string} name
- */
-async function create(page, dir, name) {
-  await go(page, `keys${dir}`);
-  await button(page, "New key").click();
-  await page.getByLabel("Name", { exact: true }).fill(name);
-  await button(page, "Continue").click();
-}
 
 test("several edits are reviewed, and written as one transaction with a note", async (t) => {
   await store.set({ "/many/port": "80", "/many/old/a": "1", "/many/lease": "x" });
@@ -78,6 +66,7 @@ test("of two tabs that edit one key, the second sees both versions and keeps its
   await edit(first, "/both/key", "from the first");
   await edit(second, "/both/other", "2");
   await edit(second, "/both/key", "from the second");
+  await holdChecks(second);
   await button(second, "Review").click();
   await see(second, "Ready to save.");
   await save(first);
@@ -104,7 +93,8 @@ test("text that is typed during a slow save is kept, and an untouched editor is 
   await see(page, "Ready to save.");
   /** @type {import("playwright-core").Route[]} */
   const held = [];
-  await page.route(/\/v1\/review/, (route) => held.push(route));
+  await page.route(/\/v1\/review/, (route) =>
+    (route.request().postDataJSON().confirm ? held.push(route) : route.fallback()));
   await button(page, "Save").click();
   await button(page, "Cancel").click();
   await page.locator("textarea").fill("3");
@@ -143,6 +133,7 @@ test("the history has time, author, note and difference, and a revert has a prev
   const time = Date.parse((await newest.locator("time").getAttribute("datetime")) ?? "");
   assert.ok(Math.abs(time - Date.now()) < 600_000);
 
+  await holdChecks(page);
   await button(newest, "Revert to before…").click();
   await see(page, "Revert /undo to before");
   await see(page.locator("dialog ins"), "kept");
@@ -214,4 +205,72 @@ test("the history is paged, and restores a deleted key", async (t) => {
   await button(page, "Undo").click();
   await see(page, "was undone.");
   assert.equal(await store.get("/gone"), "v16");
+});
+
+test("Back returns to the page of the history from which a key was opened", async (t) => {
+  for (let i = 1; i <= 16; i += 1) await store.set({ "/paged/key": `v${i}` });
+  const page = await open(t, "history/paged");
+  await button(page, "Older").click();
+  await expectTexts(page.locator("ins"), ["v1"]);
+  await page.locator(".change").getByRole("link").click();
+  await expectTexts(page.locator("pre"), ["v16"]);
+  await page.goBack();
+  await expectTexts(page.locator("ins"), ["v1"]);
+});
+
+test("a revert of a creation removes the directories that came with the key, and no others", async (t) => {
+  await store.call("PUT", "v2/keys/older?dir=true");
+  await store.set({ "/older/db/main/url": "1", "/newer/url": "1" });
+  await store.set({ "/newer/other": "1" });
+  const page = await open(t, "keys");
+  for (const key of ["/older/db/main/url", "/newer/url"]) {
+    await go(page, `history${key}`);
+    await button(page, "Revert to before…").click();
+    await button(page, "Revert").click();
+    await see(page, `Reverted ${key}.`);
+  }
+  assert.deepEqual([(await store.node("/older")).dir, await store.node("/older/db")], [true, undefined]);
+  assert.equal(await store.get("/newer/other"), "1");
+});
+
+test("the deletion of a directory replaces earlier edits in it, and names later ones", async (t) => {
+  await store.set({ "/doomed/a": "1", "/doomed/b": "1" });
+  const page = await open(t, "keys");
+  await edit(page, "/doomed/a", "2");
+  await go(page, "keys/doomed");
+  await button(page, "Delete").click();
+  await see(page, "This replaces 1 unsaved edit in it.");
+  await button(page, "Discard").click();
+  await go(page, "keys/doomed/a");
+  assert.equal(await page.locator("textarea").inputValue(), "2");
+
+  await go(page, "keys/doomed");
+  await button(page, "Delete").click();
+  await edit(page, "/doomed/b", "3");
+  await see(page, "/doomed will be deleted when you save.");
+  await go(page, "keys/doomed");
+  await see(page, "It will then be created again, with the 1 key edited since.");
+  await button(page, "Review").click();
+  await see(page, "/doomed/b is written after /doomed is deleted.");
+  await button(page.locator("dialog [data-key='/doomed/b']"), "Discard").click();
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit.");
+  assert.deepEqual([await store.node("/doomed"), await page.locator(".unsaved").count()], [undefined, 0]);
+});
+
+test("a key in _spinney can be discarded, saved and edited like any other", async (t) => {
+  const page = await open(t, "keys");
+  await create(page, "/", "_spinney/x");
+  await button(page, "Review").click();
+  await see(page, "Ready to save.");
+  await button(page.getByRole("dialog"), "Discard").click();
+  await page.locator(".unsaved").waitFor({ state: "detached" });
+
+  await button(page, "Create key").click();
+  await page.locator("textarea").fill("1");
+  await save(page);
+  await expectTexts(page.locator("h1"), ["All keys/_spinney/x"]);
+  await edit(page, "/_spinney/x", "2");
+  await save(page);
+  assert.equal(await store.get("/_spinney/x"), "2");
 });

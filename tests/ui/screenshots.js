@@ -101,7 +101,6 @@ const SCENES = {
   review: (page) => button(page, "Review").click().then(() => see(page, "Ready to save.")),
   async conflict(page) {
     await store.set({ "/shop/banner": "Free returns until Sunday" });
-    await button(page, "Save").click();
     await see(page, "Changed by someone else");
     await store.set({ "/shop/banner": "Free shipping until Sunday" });
   },

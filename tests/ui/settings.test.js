@@ -5,7 +5,9 @@ import { test } from "node:test";
 import { eventually, example, freePort, start } from "./support/cluster.js";
 import { client } from "./support/store.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, expectTexts, go, row, save, see } from "./support/tab.js";
+import {
+  assertAccessible, button, create, edit, expectTexts, go, rename, row, save, see,
+} from "./support/tab.js";
 
 // The short TTLs in `examples/service` require a short election timeout. That is safe even on a busy machine,
 // because a single member cannot lose an election.
@@ -96,4 +98,54 @@ test("a secret is masked in each view until it is asked for", async (t) => {
   await button(page, "Undo…").first().click();
   await page.getByRole("dialog").getByLabel("Hidden secret").waitFor();
   assert.doesNotMatch(await page.content(), /hunter/);
+});
+
+test("an unsaved secret is masked, if it is new or has lost its key, also without a server", async (t) => {
+  const { url, own } = await startSettings(t);
+  const page = await open(t, "keys", { url });
+  async function assertMasked() {
+    await go(page, "keys/app");
+    await row(page, "/app/token").getByLabel("Hidden secret").waitFor();
+    await page.route(/\/v1\/review/, (route) => route.abort());
+    await button(page, "Review").click();
+    await see(page, "The edits cannot be checked now.");
+    await page.getByRole("dialog").getByLabel("Hidden secret").waitFor();
+    assert.doesNotMatch(await page.content(), /hunter/);
+    await button(page, "Cancel").click();
+    await page.unroute(/\/v1\/review/);
+  }
+
+  await create(page, "/app", "token");
+  await page.locator("textarea").fill("hunter2");
+  await assertMasked();
+  await save(page);
+
+  await go(page, "keys/app/token");
+  await button(page, "Reveal").click();
+  await edit(page, "/app/token", "hunter3");
+  await own.remove("/app/token");
+  await button(page, "Review").click();
+  await button(page, "Keep mine").click();
+  await button(page, "Cancel").click();
+  await assertMasked();
+});
+
+test("a renamed secret stays one when Keep mine brings it back", async (t) => {
+  const { url, own } = await startSettings(t);
+  await own.set({ "/app/token": "hunter2" });
+  const page = await open(t, "keys", { url });
+  await rename(page, "/app/token", "/moved");
+  await button(page, "Rename").click();
+  await see(page, "Renamed");
+  await button(page, "Reveal").click();
+  await edit(page, "/moved", "hunter3");
+  await own.remove("/moved");
+  await go(page, "keys");
+  await button(page, "Review").click();
+  await button(page, "Keep mine").click();
+  await see(page, "Ready to save.");
+  assert.doesNotMatch(await page.content(), /hunter/);
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit");
+  assert.ok((await own.call("GET", "spinney/v1/nodes/moved")).node.secret);
 });

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { client } from "./support/store.js";
 import { suite } from "./support/suite.js";
 import {
-  PHONE, assertAccessible, button, edit, expectTexts, go, logIn, row, save, see,
+  PHONE, assertAccessible, button, edit, expectTexts, go, logIn, rename, row, save, see,
 } from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
@@ -63,6 +63,10 @@ test("a user edits within the roles, and is the author", async (t) => {
   await button(page, "New key").click();
   await page.getByLabel("Name", { exact: true }).fill("elsewhere");
   await button(page, "Continue").click();
+  await see(page, "You do not have permission to write this key.");
+  await button(page, "Cancel").click();
+
+  await rename(page, "/team/app/port", "/private/port");
   await see(page, "You do not have permission to write this key.");
   await button(page, "Cancel").click();
 
@@ -156,4 +160,43 @@ test("a banner warns while guests may change all keys", async (t) => {
   t.after(() => root.call("PUT", "v2/auth/roles/guest", { role: "guest", revoke: all }));
 
   await see(await open(t, "keys"), "Anyone can still change all keys without a password.");
+});
+
+test("a permission that returns before the page has noticed its loss works without a reload", async (t) => {
+  await root.addUser("gina", ["/private/*", "/team/*"], []);
+  const page = await open(t, "keys/private/pay");
+  await logIn(page, "gina");
+  await expectTexts(page.locator("pre"), ["classified"]);
+
+  // The page keeps hearing that the user's permissions are the same.
+  const json = await client(cluster.urls[0], "gina:secret").call("GET", "spinney/v1/whoami");
+  await page.route(/\/whoami/, (route) => route.fulfill({ json }));
+  const permission = { kv: { read: ["/private/*"] } };
+  await root.call("PUT", "v2/auth/roles/gina", { role: "gina", revoke: permission });
+  await see(page, "You do not have permission to see this");
+  await expectTexts(page.locator(".tree [data-key='/private']"), []);
+
+  await root.call("PUT", "v2/auth/roles/gina", { role: "gina", grant: permission });
+  await expectTexts(page.locator("pre"), ["classified"]);
+  await page.locator(".tree [data-key='/private']").waitFor();
+});
+
+test("what a user has searched for is gone after the logout, also behind the Back button", async (t) => {
+  const page = await open(t, "keys");
+  const search = page.getByLabel("Search names and values");
+  await logIn(page, "root");
+  for (const term of ["first-term", "second-term"]) {
+    await search.fill(term);
+    await search.press("Enter");
+    await see(page, `Results for “${term}”`);
+  }
+  await search.fill("typed-term");
+  await button(page, "Log out").click();
+  await logIn(page, "reader");
+
+  for (let entry = 0; entry < 2; entry += 1) {
+    await expectTexts(page.locator("h1"), ["All keys"]);
+    assert.doesNotMatch(`${page.url()} ${await page.content()} ${await search.inputValue()}`, /-term/);
+    await page.goBack();
+  }
 });

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 import { eventually, example, start } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, save, see } from "./support/tab.js";
+import { assertAccessible, button, edit, expectTexts, go, save, see } from "./support/tab.js";
 
 // The short TTLs in `examples/service` require a short election timeout. That is safe even on a busy machine,
 // because a single member cannot lose an election.
@@ -36,7 +36,7 @@ beforeEach(() => setAndWait("7"));
  */
 async function openPatiently(t, view = "keys") {
   const page = await open(t, view);
-  await page.route(/\/v1\/verdict/, async (route) => {
+  await page.route(/\/v1\/verdict(?!.*wait=false)/, async (route) => {
     await eventually(async () => {
       const { verdicts } = await (await fetch(route.request().url())).json();
       assert.ok(verdicts[0].is_final);
@@ -59,7 +59,7 @@ async function saveBadValue(page) {
 test("a refused edit is taken back, and its draft can be corrected and saved", async (t) => {
   const page = await openPatiently(t);
   await saveBadValue(page);
-  await see(page.getByRole("dialog"), "1 of 1 replica refused the edit. It was reverted automatically.");
+  await see(page.getByRole("dialog"), /1 of 1 replica refused edit \d+\. It was reverted automatically/);
   await see(page.getByRole("dialog"), REASON);
   assert.equal(await store.get(KEY), "7");
   await assertAccessible(page);
@@ -96,7 +96,7 @@ test("an edit behind an older bad one stays, with a warning until it is dismisse
   const page = await openPatiently(t);
   await edit(page, "/app/greeting", "Hi");
   await save(page);
-  await see(page, /not active on 1 of 1 replica.*workers.*An earlier edit has caused this/);
+  await see(page, /not active on 1 of 1 replica.*workers.*Edit \d+ has caused this/);
   assert.equal(await store.get("/app/greeting"), "Hi");
   await assertAccessible(page);
   await button(page, "Dismiss").click();
@@ -105,18 +105,19 @@ test("an edit behind an older bad one stays, with a warning until it is dismisse
 
 test("taking back never removes the edit of another client", async (t) => {
   const page = await openPatiently(t);
-  await page.route(/\/v1\/revert/, async (route) => {
-    await store.set({ "/app/greeting": "Theirs" });
+  await page.route(/\/v1\/undo/, async (route) => {
+    await store.set({ [KEY]: "3" });
     await route.continue();
   });
   await saveBadValue(page);
-  await see(page.getByRole("dialog"), "It was not reverted, because the settings have been edited again");
-  assert.equal(await store.get("/app/greeting"), "Theirs");
+  await see(page.getByRole("dialog"), "It was not reverted, because one of its keys has been edited again");
+  assert.equal(await store.get(KEY), "3");
+  await expectTexts(page.locator(".banner"), [""]);
 });
 
 test("a revert without a response is not called a success", async (t) => {
   const page = await openPatiently(t);
-  await page.route(/\/v1\/revert/, (route) => route.abort());
+  await page.route(/\/v1\/undo/, (route) => route.abort());
   await saveBadValue(page);
   await see(page.getByRole("dialog"), "It may or may not have been reverted");
 });
@@ -132,4 +133,35 @@ test("a missing verdict is reported, but only for settings", async (t) => {
   await edit(page, KEY, "9");
   await save(page);
   await see(page, "it is unknown whether the replicas have applied it");
+});
+
+test("a refused edit is taken back together with its keys outside the settings", async (t) => {
+  await store.set({ "/beside": "old" });
+  const page = await openPatiently(t);
+  await edit(page, "/beside", "new");
+  await saveBadValue(page);
+  await see(page.getByRole("dialog"), "It was reverted automatically.");
+  assert.deepEqual([await store.get(KEY), await store.get("/beside")], ["7", "old"]);
+
+  await button(page, "Cancel").click();
+  await page.locator("textarea").fill("9");
+  await save(page);
+  await see(page, "Saved 2 edits. Applied by 1 of 1 replica.");
+});
+
+test("the guard of a mirror refuses a TTL for a setting, and for its directory", async (t) => {
+  const page = await open(t, "keys");
+  const refusal = "a key in a guarded directory cannot have a TTL";
+  await edit(page, KEY, "8");
+  await page.getByLabel("TTL in seconds").fill("900");
+  await button(page, "Review").click();
+  await see(page, `${KEY}: ${refusal}`);
+  assert.ok(await button(page, "Save").isDisabled());
+  await button(page.getByRole("dialog"), "Discard").click();
+
+  await go(page, "keys/app");
+  await button(page, "Set TTL").click();
+  await page.getByLabel("TTL in seconds").fill("900");
+  await button(page, "Continue").click();
+  await see(page, `/app: ${refusal}`);
 });

@@ -7,6 +7,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { startLinks } from "./links.js";
 
 /** Maximum time for anything that a test waits for. The machine may be busy. */
 export const WAIT_MS = 30_000;
@@ -92,9 +93,9 @@ const usedPorts = new Set();
  * Starts the members `n1`, `n2` and so on, and waits until all are healthy.
  * The long election timeout keeps a busy machine from causing elections. With it, a lock requires a TTL of
  * at least 15 s.
- * @param {{members?: number, electionMs?: number, flags?: string[]}} [options]
+ * @param {{members?: number, electionMs?: number, flags?: string[], canPartition?: boolean}} [options]
  */
-export async function startCluster({ members = 3, electionMs = 2000, flags = [] } = {}) {
+export async function startCluster({ members = 3, electionMs = 2000, flags = [], canPartition } = {}) {
   const dir = mkdtempSync(join(tmpdir(), "spinney-page-"));
   process.on("exit", () => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
 
@@ -102,7 +103,9 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
   const freeUrls = () => Promise.all(names.map(async () => `http://127.0.0.1:${await freePort()}`));
   const urls = await freeUrls();
   const peerUrls = await freeUrls();
-  const initial = names.map((name, i) => `${name}=${peerUrls[i]}`).join(",");
+  const advertised = canPartition ? await freeUrls() : peerUrls;
+  const links = canPartition ? await startLinks(advertised, peerUrls) : undefined;
+  const initial = names.map((name, i) => `${name}=${advertised[i]}`).join(",");
 
   const serve = (/** @type {number} */ i) =>
     start(PROGRAM, [
@@ -111,6 +114,7 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
       "--data-dir", join(dir, names[i]),
       "--listen-client-urls", urls[i],
       "--listen-peer-urls", peerUrls[i],
+      "--initial-advertise-peer-urls", advertised[i],
       "--initial-cluster", initial,
       "--election-timeout", `${electionMs}`,
       ...flags,
@@ -131,8 +135,18 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
      * @param {"SIGSTOP" | "SIGCONT"} name
      */
     signal: (i, name) => processes[i].signal(name),
-    /** Starts all members that were killed, and waits until all are healthy. */
+    /**
+     * Cuts a member off from its peers, but not from its clients. This requires `canPartition`.
+     * @param {number} i
+     */
+    async partition(i) {
+      if (!links) throw new Error("start the cluster with canPartition");
+      const status = await (await fetch(`${urls[i]}/spinney/v1/status`)).json();
+      links.isolate(i, status.member);
+    },
+    /** Ends a partition, starts all members that were killed, and waits until all are healthy. */
     async heal() {
+      links?.rejoin();
       for (const [i, member] of processes.entries()) {
         if (!member.isRunning()) processes[i] = serve(i);
       }
@@ -154,7 +168,10 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
         }
         throw new Error("the cluster has no leader");
       }),
-    stop: () => Promise.all(processes.map((member) => member.kill())),
+    async stop() {
+      await Promise.all(processes.map((member) => member.kill()));
+      links?.stop();
+    },
   };
 
   await cluster.heal().catch(async (error) => {

@@ -91,6 +91,55 @@ export async function edit(page, key, text) {
 }
 
 /**
+ * Submits the name of a new key, and waits until the dialog has closed or shows an error.
+ * @param {Page} page
+ * @param {string} dir
+ * @param {string} name
+ */
+export async function create(page, dir, name) {
+  await go(page, `keys${dir}`);
+  await button(page, "New key").click();
+  await page.getByLabel("Name", { exact: true }).fill(name);
+  await button(page, "Continue").click();
+  await page.locator("body:not(:has(dialog)), dialog .notice.bad").waitFor();
+}
+
+/**
+ * Submits the new path of a key, which leads to the review.
+ * @param {Page} page
+ * @param {string} from
+ * @param {string} to
+ */
+export async function rename(page, from, to) {
+  await go(page, `keys${from}`);
+  await button(page, "Rename…").click();
+  await page.getByLabel("New key").fill(to);
+  await button(page, "Continue").click();
+}
+
+/**
+ * Lets the next review make only its first dry run until it is confirmed, as if the user were quicker than
+ * the page. A response to the write can be dropped with `loseResponse`.
+ * @param {Page} page
+ * @param {{loseResponse?: boolean}} [options]
+ */
+export async function holdChecks(page, { loseResponse } = {}) {
+  let dryRuns = 0;
+  let isConfirmed = false;
+  await page.route(/\/v1\/review/, async (route) => {
+    if (isConfirmed) return route.fallback();
+
+    isConfirmed = Boolean(route.request().postDataJSON().confirm);
+    if (isConfirmed && loseResponse) {
+      await route.fetch();
+      return route.abort();
+    }
+    dryRuns += 1;
+    return isConfirmed || dryRuns === 1 ? route.fallback() : undefined;
+  });
+}
+
+/**
  * Opens the review, waits for the dry run, and saves.
  * @param {Page} page
  */

@@ -16,8 +16,8 @@
 // `lib/query.js` to see how views keep state and load data. A new file must be listed in `files.rs`.
 
 import {
-  currentRoute, discardUntouchedDrafts, followChanges, hasUnsavedEdits, pendingDrafts, redraw, session,
-  setRootView,
+  currentRoute, discardUntouchedDrafts, enterVisit, followChanges, hasUnsavedEdits, pendingDrafts, redraw,
+  session, setRootView,
 } from "./lib/index.js";
 import { escapeInvisible } from "./parts/index.js";
 import { shell } from "./shell.js";
@@ -61,6 +61,7 @@ function onKeyDown(event) {
 }
 
 function onNavigation() {
+  enterVisit();
   const { view, key } = currentRoute();
   const title = key === "/" ? view : `${key} · ${view}`;
   document.title = `${escapeInvisible(title)} · Spinney`;
@@ -111,6 +112,8 @@ onNavigation();
 followChanges();
 
 setInterval(onTick, TICK_MS);
+// This event also occurs between two entries with the same URL, and comes before any redraw of the new one.
+addEventListener("popstate", enterVisit);
 addEventListener("hashchange", onNavigation);
 addEventListener("hashchange", restoreFocus);
 addEventListener("click", ignoreRepeatedClick, { capture: true });

@@ -106,7 +106,9 @@ function searchBox({ view, key, searchText }) {
   }
 
   const label = "Search names and values";
-  return h("form.search", { role: "search", autocomplete: "off", onsubmit },
+
+  // Because of `key`, the next user gets a new input, without the text that was typed into this one.
+  return h("form.search", { key: session.me?.user, role: "search", autocomplete: "off", onsubmit },
     icon("search"),
     h("input", { name: "q", value: searchText, "aria-label": label, placeholder: label, maxlength: 256 }),
     h("kbd", { "aria-hidden": true }, "/"),

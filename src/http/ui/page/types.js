@@ -38,9 +38,35 @@
  * @property {number} total
  * @property {number} offset
  * @property {KeyNode[]} [children]
- * @property {{key: string, expires: number}} [expires_with] The directory above whose TTL ends the node.
- * @property {{index: number, time: number, author?: string, author_kind?: string, note?: string}} [edit] The
- *   write that last changed the file or created the directory, if the history still contains it.
+ * @property {ExpiringDirectory} [expires_with]
+ * @property {EditOrigin} [edit] The write that last changed the file or created the directory, if the history
+ *   still contains it.
+ */
+
+/**
+ * The directory whose TTL ends a key below it.
+ * @typedef {{key: string, expires: number}} ExpiringDirectory
+ */
+
+/**
+ * What a key that does not exist yet would be.
+ * @typedef {{secret?: boolean, expires_with?: ExpiringDirectory}} PlannedKey
+ */
+
+/**
+ * Who has made a write, when and why.
+ * @typedef {object} EditOrigin
+ * @property {number} index
+ * @property {number} time
+ * @property {string} [author]
+ * @property {string} [author_kind]
+ * @property {string} [note]
+ * @property {boolean} [expired] Whether it was the end of a TTL.
+ */
+
+/**
+ * A key that is not as the user expects, with its `node` if it exists, and the `edit` that has changed it.
+ * @typedef {{key: string, node?: KeyNode, edit?: EditOrigin}} Conflict
  */
 
 /**
@@ -89,6 +115,8 @@
  * @property {boolean} [expired] Whether the key was deleted because its TTL ran out.
  * @property {{keys: number, directories: number, size: number}} [content] All that is below a directory.
  * @property {number} [later] In a revert, how many of these keys have changed after the reverted edit.
+ * @property {ExpiringDirectory} [expires_with] In a review, the directory that will end the key.
+ * @property {string} [outlives] In a review, the directory that was to end the key or its original.
  */
 
 /**
@@ -96,7 +124,7 @@
  * @typedef {object} Review
  * @property {number} index
  * @property {number} now
- * @property {{key: string, node?: KeyNode}[]} [conflicts] The keys that are not as the user expects.
+ * @property {Conflict[]} [conflicts]
  * @property {boolean} [done] Whether the store already contains the result of the write.
  * @property {string} [token] Identifies exactly these changes.
  * @property {number} [total] The number of changes, of which `changes` is one page.
@@ -104,6 +132,8 @@
  * @property {Record<string, number>} [keys] How many keys are `created`, `changed`, `deleted` and so on.
  * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
  * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
+ * @property {ExpiringDirectory[]} [expires_with] The directories whose TTLs will newly end written keys.
+ * @property {string[]} [outlives] The directories whose TTLs will no longer do so.
  * @property {boolean} [revertible]
  * @property {string[]} [queues_left_alone] The queues below the directory of a revert.
  * @property {boolean} [recorded] Whether the history will contain the write and its note.
@@ -113,8 +143,8 @@
 /**
  * A service replica: a process that uses typed settings. It is the cluster member `member`, unless `mirrors`
  * is set. In that case, this stands for that many mirrors, which are processes that copy their data from the
- * member.
- * @typedef {{member: string, mirrors?: number}} Replica
+ * member. `names` has those of a few of them.
+ * @typedef {{member: string, mirrors?: number, names?: string[]}} Replica
  */
 
 /**
@@ -124,6 +154,7 @@
  *   has_guard: boolean,
  *   is_reachable: boolean,
  *   problem: {key: string, index: number, reason: string} | null,
+ *   refused: {edit: number, or_later: boolean} | null,
  * }} ReplicaStatus
  */
 
@@ -135,7 +166,7 @@
 /**
  * What the replicas report about one directory of typed settings.
  * @typedef {object} SettingsReport
- * @property {ReplicaStatus[]} members
+ * @property {ReplicaStatus[]} replicas
  * @property {Record<string, Record<string, Replica[]>>} keys For each key and each source of its value, such
  *   as "store" or "file", the replicas that use this source.
  * @property {Record<string, string | null>} unknown Maps each key that no replica reads to a similar one.
@@ -155,6 +186,9 @@
  * @property {number} silent The number of replicas that have not reported.
  * @property {{key: string, reason: string, is_older: boolean}[]} refusals
  * @property {boolean} take_back Whether the page should revert the edit.
+ * @property {string | null} stays_because Why it should not, although replicas refuse the edit.
+ * @property {string | null} expiring A guarded key to which the edit has given a TTL.
+ * @property {ReplicaStatus[]} lagging The replicas that refuse the edit, or have not reported.
  * @property {Record<string, string | null>} unknown Maps each key that no replica reads to a similar one.
  * @property {string[]} from_file Items of lists that now come from a replica's configuration file.
  * @property {Record<string, number>} overridden For each key, on how many replicas a variable overrides it.

@@ -2,6 +2,7 @@
 // `src/http/ui/README.md` and `docs/reference/http-api.md`.
 
 import { toBase64 } from "./bytes.js";
+import { capitalize } from "./format.js";
 import { encodeKey } from "./keys.js";
 
 /** Maximum time to wait for a response. It is longer than the server's own timeout for a write. */
@@ -30,6 +31,34 @@ export function storeNow() {
   return Date.now() + clockOffsetMs;
 }
 
+/**
+ * Words an error for people. The `message` of a response is etcd's, such as "Invalid POST form" or "Raft
+ * Internal Error", and mostly says less than its `cause`.
+ * @param {number | undefined} code
+ * @param {string} message
+ */
+function describeError(code, message, cause = "") {
+  switch (code) {
+    case 100:
+      return `${cause} does not exist`;
+    case 102:
+      return `${cause} is a directory, so it cannot have a value`;
+    case 104:
+      return `${cause} has a value, so it cannot contain keys`;
+    case 105:
+      return `${cause} already exists`;
+    case 110:
+      return cause.replace(/^Insufficient credentials/, "You do not have permission to do this") || message;
+    case 209:
+    case 210:
+    case 300:
+    case 401:
+      return capitalize(cause || message);
+    default:
+      return [message, cause].filter(Boolean).join(": ");
+  }
+}
+
 /** The error of a request that the server rejected, or that got no response. */
 export class ApiError extends Error {
   /**
@@ -39,7 +68,7 @@ export class ApiError extends Error {
   constructor(status, { errorCode, message, cause }) {
     const isReadOnly = status === STATUS_READ_ONLY;
     const fallback = isReadOnly ? "This proxy is read-only" : `The server returned HTTP status ${status}`;
-    super([message ?? fallback, cause].filter(Boolean).join(": "));
+    super(describeError(errorCode, message ?? fallback, cause));
 
     this.code = errorCode;
     /** Whether a retry may succeed. A write that fails in this way may still have been applied. */

@@ -5,6 +5,7 @@
 import { storeNow } from "./api.js";
 import { bytesOf, fromHex, isHex, toBase64, toHex } from "./bytes.js";
 import { redraw } from "./frame.js";
+import { isWithin } from "./keys.js";
 
 /**
  * An unsaved edit of one key.
@@ -18,6 +19,9 @@ import { redraw } from "./frame.js";
  * @property {string} [mixedOriginal] The value before the edit, if its format was "mixed".
  * @property {string} [ttl] The TTL in seconds, as typed. If it is missing, the key keeps its deadline.
  * @property {number} [firstTtl] The seconds that the key had left when the user began to edit.
+ * @property {string} [expiresWith] The directory whose TTL was to end the key when the user began to edit.
+ * @property {boolean} [isSecret] Whether the value is a secret. While that is unknown, it is masked too.
+ * @property {Draft[]} [replaced] For the deletion of a directory, the earlier drafts of the keys in it.
  * @property {boolean} [isTouched] Whether the user has changed anything in the editor.
  */
 
@@ -37,16 +41,59 @@ export const drafts = new Map();
 export const draftsNote = { text: "" };
 
 /**
- * Starts a draft, which replaces any earlier draft of the same key.
+ * Starts a draft of an existing key. The deletion of a directory replaces the drafts in it.
  * @param {string} key
- * @param {Draft["kind"]} kind
- * @param {Listing} [listing] The key as the user sees it now. Omit it for a new key.
+ * @param {"set" | "remove"} kind
+ * @param {Listing} listing The key as the user sees it now.
  */
-export function addDraft(key, kind, listing) {
-  const base = listing?.node;
-  const firstTtl = base?.expires && Math.max(1, secondsUntil(base.expires));
-  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, firstTtl, ...toEditorText(base ?? {}) });
+export function addDraft(key, kind, { node: base, index, expires_with: expiringDir }) {
+  const replaced = base.dir ? pendingDrafts().filter((draft) => isWithin(draft.key, key)) : [];
+  for (const draft of replaced) drafts.delete(draft.key);
+
+  drafts.set(key, {
+    key,
+    kind,
+    base,
+    index,
+    replaced,
+    firstTtl: base.expires && Math.max(1, secondsUntil(base.expires)),
+    expiresWith: expiringDir?.key,
+    isSecret: Boolean(base.secret),
+    ...toEditorText(base),
+  });
   redraw();
+}
+
+/**
+ * Starts the draft of a key that does not exist.
+ * @param {string} key
+ * @param {"set" | "mkdir"} kind
+ * @param {PlannedKey} [planned] It is missing if the server could not be asked.
+ */
+export function addNewDraft(key, kind, planned) {
+  const isSecret = planned && Boolean(planned.secret);
+  const expiresWith = planned?.expires_with?.key;
+  drafts.set(key, { key, kind, index: 0, expiresWith, isSecret, ...toEditorText({}) });
+  redraw();
+}
+
+/**
+ * Discards a draft because the user has changed their mind, and brings back the drafts that it has replaced.
+ * @param {Draft} draft
+ */
+export function withdrawDraft(draft) {
+  for (const earlier of draft.replaced ?? []) {
+    if (!drafts.has(earlier.key)) drafts.set(earlier.key, earlier);
+  }
+  discardDrafts([draft]);
+}
+
+/**
+ * Returns the draft that deletes a directory above `key`, if there is one.
+ * @param {string} key
+ */
+export function deletionAbove(key) {
+  return pendingDrafts().find(({ kind, key: dir }) => kind === "remove" && dir !== key && isWithin(key, dir));
 }
 
 /** @param {Draft[]} discarded */

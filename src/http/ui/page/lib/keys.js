@@ -6,6 +6,10 @@
  */
 export const RAW_BYTE_BASE = 0x10ff00;
 
+/** The store uses `/_spinney` itself, so it keeps a user's key of that name with its `s` as a raw byte. */
+const RESERVED_NAME = "_spinney";
+const ESCAPED_RESERVED_NAME = RESERVED_NAME.replace("s", String.fromCodePoint(RAW_BYTE_BASE + 0x73));
+
 /** Matches one percent-encoded character: a UTF-8 sequence of two to four bytes, or else a single byte. */
 const ENCODED_CHARACTER =
   /%([cd]|e[\da-f]%[89ab]|f[0-4]%[89ab][\da-f]%[89ab])[\da-f]%[89ab][\da-f]|%[\da-f]{2}/gi;
@@ -18,9 +22,20 @@ export function splitKey(key) {
   return key.split("/").filter((name) => name !== "" && name !== "." && name !== "..");
 }
 
-/** @param {string[]} names */
+/**
+ * Returns the key with these names, spelt as the server spells it.
+ * @param {string[]} names
+ */
 export function joinKey(names) {
-  return `/${names.join("/")}`;
+  return `/${(names[0] === RESERVED_NAME ? names.with(0, ESCAPED_RESERVED_NAME) : names).join("/")}`;
+}
+
+/**
+ * Spells `_spinney` in a text as the user has typed it.
+ * @param {string} text
+ */
+export function unescapeReserved(text) {
+  return text.replaceAll(ESCAPED_RESERVED_NAME, RESERVED_NAME);
 }
 
 /**

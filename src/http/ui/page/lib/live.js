@@ -3,7 +3,7 @@
 // Each line of the stream lists the keys that have changed, so that the queries which show them can reload.
 // The stream also reveals whether the member is reachable, and whether the cluster has a leader.
 
-import { apiPath, asApiError, sendRequest } from "./api.js";
+import { ERROR_CODE, apiPath, asApiError, sendRequest } from "./api.js";
 import { setState } from "./frame.js";
 import { invalidateKeys } from "./query.js";
 import { mayReadAnyKey, refreshSession, session } from "./session.js";
@@ -15,16 +15,12 @@ const RECONNECT_DELAY_MS = 1000;
 /**
  * The state of the connection to the server. `error` is set while connecting fails. `lastContact` is the time
  * on the browser's clock at which the data was last known to be current.
- * @type {{hasLeader: boolean, error?: ApiError, lastContact?: number}}
+ *
+ * `index` is the store's index in the last line received, after which the next stream resumes. It is missing
+ * at the start, after an error and after a change of permissions, when the page may have missed changes.
+ * @type {{hasLeader: boolean, error?: ApiError, lastContact?: number, index?: number}}
  */
 export const connection = { hasLeader: true };
-
-/**
- * The store's index in the last line received, after which the next stream resumes. It is `undefined` at the
- * start and after an error, when the page may have missed changes.
- * @type {number | undefined}
- */
-let lastIndex;
 
 /** Follows the changes for as long as the page is open, and reconnects whenever the stream ends. */
 export async function followChanges() {
@@ -54,8 +50,10 @@ async function connectOnce() {
 
 /** @param {unknown} [error] */
 function recordFailure(error) {
-  setState(connection, { error: asApiError(error) });
-  lastIndex = undefined;
+  // A refusal means that the permissions have just changed. The next attempt loads them.
+  const failure = asApiError(error);
+  if (failure.code !== ERROR_CODE.unauthorized) setState(connection, { error: failure });
+  connection.index = undefined;
 }
 
 /** @param {boolean} hasLeader */
@@ -73,7 +71,7 @@ async function readStream() {
   const startWatchdog = () => setTimeout(() => controller.abort(), SILENCE_MS_MAX);
   let watchdog = startWatchdog();
 
-  const path = apiPath("changes", "", { after: lastIndex });
+  const path = apiPath("changes", "", { after: connection.index });
   const response = await sendRequest(path, { signal: controller.signal });
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
 
@@ -94,12 +92,17 @@ async function readStream() {
   controller.abort();
 }
 
-/** @param {{index: number, has_leader: boolean, keys: string[], edited?: string[], reset?: boolean}} line */
+/**
+ * @param {{
+ *   index: number, has_leader: boolean, keys: string[], edited?: string[], reset?: boolean,
+ *   auth_changed?: boolean,
+ * }} line
+ */
 function applyLine(line) {
-  const mayHaveMissedChanges = line.reset || lastIndex === undefined;
-  const editedKeys = lastIndex === undefined ? ["/"] : (line.edited ?? []);
+  const mayHaveMissedChanges = line.reset || connection.index === undefined;
+  const editedKeys = connection.index === undefined ? ["/"] : (line.edited ?? []);
   invalidateKeys(mayHaveMissedChanges ? ["/"] : line.keys, editedKeys);
 
-  lastIndex = line.index;
+  connection.index = line.auth_changed ? undefined : line.index;
   recordContact(line.has_leader);
 }

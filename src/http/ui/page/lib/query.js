@@ -3,7 +3,7 @@
 // A view calls `query` in every frame, and immediately receives the latest result. The request runs in the
 // background, and the page is redrawn when it completes. It is repeated when the keys that it covers change.
 
-import { asApiError, callApi } from "./api.js";
+import { ERROR_CODE, asApiError, callApi } from "./api.js";
 import { redraw, remember, rememberedStates } from "./frame.js";
 import { keysOverlap } from "./keys.js";
 
@@ -81,9 +81,13 @@ class Query {
 export function query(id, path, { watchedKey = "", isEditsOnly = false, isPolled } = {}) {
   const state = remember(`query ${id}`, () => new Query());
 
+  // A permission can return before the page has noticed that it was revoked.
+  const { error } = state.result;
+  const mayRecover = error?.isTransient || error?.code === ERROR_CODE.unauthorized;
+
   if (state.path !== path) {
     state.freshness = "urgent";
-  } else if (state.freshness === "fresh" && (isPolled || state.result.error?.isTransient)) {
+  } else if (state.freshness === "fresh" && (isPolled || mayRecover)) {
     state.freshness = "stale";
   }
   state.path = path;

@@ -5,8 +5,9 @@
 import { ERROR_CODE, apiPath, asApiError, authenticate, callApi, forgetPassword } from "./api.js";
 import { discardDrafts, discardUntouchedDrafts, drafts, pendingDrafts } from "./drafts.js";
 import { forgetStates } from "./frame.js";
-import { isWithin } from "./keys.js";
+import { isWithin, unescapeReserved } from "./keys.js";
 import { refreshAll } from "./query.js";
+import { forgetVisits } from "./route.js";
 
 /**
  * `me` is the current user, who may be a guest. It is `undefined` until the server's first response.
@@ -101,6 +102,7 @@ function setUser(me) {
 function forgetUser() {
   discardDrafts([...drafts.values()]);
   forgetStates();
+  forgetVisits();
   for (const cleanup of cleanups) cleanup();
 }
 
@@ -119,11 +121,12 @@ export function isUnrestricted() {
 function isPermitted(patterns, key, isRecursive) {
   if (isUnrestricted()) return true;
 
+  const path = unescapeReserved(key);
   return patterns.some((pattern) => {
     // This pattern stands for the prefix `/` of the v3 API. It matches neither the root nor `/~`.
     if (pattern === "/* except /~") return !["", "~"].includes(key.split("/")[1] ?? "");
-    if (pattern.endsWith("*")) return key.startsWith(pattern.slice(0, -1));
-    return !isRecursive && pattern === key;
+    if (pattern.endsWith("*")) return path.startsWith(pattern.slice(0, -1));
+    return !isRecursive && pattern === path;
   });
 }
 

@@ -54,11 +54,12 @@ export function badge(tone, ...content) {
  * @param {Child} title
  * @param {Child} [text]
  * @param {Child} [actions]
+ * @param {Child} [details] Blocks that follow the text.
  */
-export function notice(tone, title, text, actions) {
+export function notice(tone, title, text, actions, details) {
   return h(`div.notice.${tone}`, { role: tone === "bad" ? "alert" : "status" },
     icon(tone),
-    h("div.grow", h("strong", title), text && h("p", text)),
+    h("div.grow", h("strong", title), text && h("p", text), details),
     actions && h("div.actions", actions),
   );
 }

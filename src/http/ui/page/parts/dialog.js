@@ -13,6 +13,7 @@ import { inlineText } from "./text.js";
  * @property {string} submitLabel
  * @property {boolean} [isBlocked] Disables the submit button.
  * @property {boolean} [isDangerous] Colours the submit button as a warning.
+ * @property {boolean} [hidesError] Hides the error of the last `submit`, because the body knows better.
  * @property {boolean} [isWide]
  * @property {(fields: Record<string, string>, isOpen: () => boolean) => unknown} submit Receives the values
  *   of the inputs by name. The dialog closes afterwards, unless this function returns `false` or throws. The
@@ -61,6 +62,12 @@ export function openDialog(describe) {
 export function closeDialog() {
   document.querySelector("dialog")?.close();
   setState(currentDialog, { describe: undefined });
+}
+
+/** Moves the focus to the body of a wide dialog. */
+export function focusDialog() {
+  const body = document.querySelector("dialog .body");
+  if (body instanceof HTMLElement) body.focus();
 }
 
 /** @param {Child} message */
@@ -140,12 +147,13 @@ function dialog(form) {
   const waitingNotice = isSlow && notice("info", "Waiting for the server…",
     "Closing this dialog does not stop a write that was already sent.");
 
+  const status = waitingNotice || (!form.hidesError && state.errorNotice);
   const submitClass = form.isDangerous ? "danger" : "primary";
   return h(form.isWide ? "dialog.wide" : "dialog", props,
     h("form", { onsubmit },
       h("h2", { id: "dialog-title" }, form.title),
       // The body of a wide dialog can be long, and must accept the focus to be scrolled with the keyboard.
-      h("div.body", { tabindex: form.isWide ? 0 : undefined }, waitingNotice || state.errorNotice, form.body),
+      h("div.body", { tabindex: form.isWide ? 0 : undefined }, status, form.body),
       h("div.footer",
         form.footer,
         button("Cancel", closeDialog),

@@ -4,7 +4,7 @@
 // as `\n` or `U+202E`. Each name is also wrapped in `<bdi>`, so that right-to-left text cannot reorder the
 // text around it.
 
-import { RAW_BYTE_BASE, capitalize, h, splitKey } from "../lib/index.js";
+import { RAW_BYTE_BASE, capitalize, h, splitKey, unescapeReserved } from "../lib/index.js";
 
 /**
  * Matches control and format characters, line separators, all spaces but the ordinary one, letters that look
@@ -66,7 +66,7 @@ export function markInvisible(text, allowed = "") {
  * @param {string} text
  */
 export function inlineText(text) {
-  return h("bdi", markInvisible(text));
+  return h("bdi", markInvisible(unescapeReserved(text)));
 }
 
 /**
@@ -74,7 +74,7 @@ export function inlineText(text) {
  * @param {string} text
  */
 export function exactText(text) {
-  const parts = text.split(/(^ | $)/).map((part, i) => {
+  const parts = unescapeReserved(text).split(/(^ | $)/).map((part, i) => {
     const isOuterSpace = i % 2 === 1;
     return isOuterSpace ? h("span.mark", "␣") : markInvisible(part);
   });
@@ -95,7 +95,7 @@ export function keyText(key) {
  * @param {string} text
  */
 export function escapeInvisible(text) {
-  return text.replace(INVISIBLE, markOf);
+  return unescapeReserved(text).replace(INVISIBLE, markOf);
 }
 
 /**

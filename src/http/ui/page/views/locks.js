@@ -2,13 +2,14 @@
 // are keys that exist only while a process renews them, and the leases of etcd's v3 API.
 
 import {
-  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatDuration, h, mayRead, mayWrite, query,
-  storeNow,
+  ERROR_CODE, apiPath, asApiError, callApi, currentRoute, formatCount, formatDuration, h, mayRead, mayWrite,
+  query, storeNow,
 } from "../lib/index.js";
 import {
   FormError, badge, button, countdown, emptyState, heading, icon, keyLink, keyText, notice, openDialog,
   reportSuccess, section, table, valuePreview, whenLoaded,
 } from "../parts/index.js";
+import { outageReason } from "./cluster/health.js";
 
 const CONTENDER_COLUMNS = [
   { title: "State", className: "state" },
@@ -35,15 +36,24 @@ const LEASE_COLUMNS = [
 
 /** @param {Route} route */
 export function locksView({ key }) {
-  // The stream of changes omits renewals, so without polling, the TTLs of live holders would run down to 0.
-  const result = query(`locks ${key}`, apiPath("locks", key), { watchedKey: key, isPolled: true });
-
-  // The directory of a lock disappears with its last holder.
-  const isGone = result.error?.code === ERROR_CODE.keyNotFound;
-  return [heading("locks", key), whenLoaded(isGone ? { data: {} } : result, locksAndRegistrations)];
+  return [heading("locks", key), whenLoaded(locksQuery(key), locksAndRegistrations)];
 }
 
-/** @param {{locks?: NamedLock[], registrations?: KeyNode[], leases?: Lease[], stopped?: string}} response */
+/** @typedef {{locks?: NamedLock[], registrations?: KeyNode[], leases?: Lease[], stopped?: string}} Locks */
+
+/**
+ * @param {string} dir
+ * @returns {QueryResult<Locks>}
+ */
+function locksQuery(dir) {
+  // The stream of changes omits renewals, so without polling, the TTLs of live holders would run down to 0.
+  const result = query(`locks ${dir}`, apiPath("locks", dir), { watchedKey: dir, isPolled: true });
+
+  // The directory of a lock disappears with its last holder.
+  return result.error?.code === ERROR_CODE.keyNotFound ? { data: {} } : result;
+}
+
+/** @param {Locks} response */
 function locksAndRegistrations({ locks = [], registrations = [], leases = [], stopped }) {
   if (locks.length === 0 && registrations.length === 0 && leases.length === 0 && !stopped) {
     return emptyState("lock", "No locks or registrations", [
@@ -141,24 +151,46 @@ function openReleaseDialog(lock, holder) {
     reportSuccess(`The process with token ${holder.token} no longer holds the lock.`);
   }
 
-  openDialog(() => ({
-    title: ["Release the lock ", keyText(lock.key), " by force?"],
-    body: [
-      h("p",
-        "The holder with token ", h("b", holder.token),
-        holder.value && [" (", valuePreview(holder), ")"],
-        " loses the lock. ", describeSuccession(lock, holder)),
-      h("p.muted", holder.lease
-        ? "A client of the v3 API is not notified, so it keeps working as if it still held the lock."
-        : [
-          "A command under ", h("code", "spinney lock"), " is killed in the middle of its work. A program ",
-          "that uses the library is notified, but may still be working when the next process starts.",
-        ]),
-    ],
-    submitLabel: "Release lock",
-    isDangerous: true,
-    submit,
-  }));
+  const dir = currentRoute().key;
+  openDialog(() => {
+    // The view behind the dialog makes the same query.
+    const { data } = locksQuery(dir);
+    const current = data ? data.locks?.find(({ key }) => key === lock.key) : lock;
+    const isHeld = current?.contenders.some(({ key, token }) => key === holder.key && token === holder.token);
+    const outage = outageReason();
+
+    const ended = notice("info", `The process with token ${holder.token} no longer holds the lock.`);
+    return {
+      title: ["Release the lock ", keyText(lock.key), " by force?"],
+      body: [
+        outage && notice("bad", "The lock cannot be released now.", outage),
+        current && isHeld ? describeRelease(current, holder) : ended,
+      ],
+      submitLabel: "Release lock",
+      isBlocked: !isHeld || outage !== undefined,
+      isDangerous: true,
+      submit,
+    };
+  });
+}
+
+/**
+ * @param {NamedLock} lock
+ * @param {Contender} holder
+ */
+function describeRelease(lock, holder) {
+  return [
+    h("p",
+      "The holder with token ", h("b", holder.token),
+      holder.value && [" (", valuePreview(holder), ")"],
+      " loses the lock. ", describeSuccession(lock, holder)),
+    h("p.muted", holder.lease
+      ? "A client of the v3 API is not notified, so it keeps working as if it still held the lock."
+      : [
+        "A command under ", h("code", "spinney lock"), " is killed in the middle of its work. A program ",
+        "that uses the library is notified, but may still be working when the next process starts.",
+      ]),
+  ];
 }
 
 /**
@@ -167,7 +199,7 @@ function openReleaseDialog(lock, holder) {
  * @param {Contender} holder
  */
 function describeSuccession({ contenders }, holder) {
-  const otherHolders = contenders.filter((other) => other.holds && other !== holder);
+  const otherHolders = contenders.filter((other) => other.holds && other.key !== holder.key);
   if (holder.mode === "shared" && otherHolders.length > 0) {
     return `It stays with ${formatCount(otherHolders.length, "other holder")}, so nobody takes over.`;
   }

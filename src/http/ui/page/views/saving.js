@@ -44,14 +44,14 @@ export function openRenameReview(from, to) {
 /**
  * Reviews a new TTL for a directory.
  * @param {string} dir
- * @param {number} [seconds] If this is missing, the directory will not expire.
+ * @param {number} [seconds] If this is missing, its TTL is removed.
  */
 export function openTtlReview(dir, seconds) {
   openReviewDialog(() => ({
     intent: { expire: { key: dir, ttl: seconds } },
     title: ["Review the TTL of ", keyText(dir)],
     submitLabel: "Set TTL",
-    successMessage: seconds ? "The TTL was set." : "The directory will not expire.",
+    successMessage: seconds ? "The TTL was set." : "The TTL was removed.",
   }));
 }
 

@@ -14,6 +14,9 @@ import { staleness } from "./cluster/health.js";
 const POLLED = { isPolled: true };
 const ROWS_PER_PAGE = 50;
 
+/** Maximum number of mirrors that are named in one group. */
+const NAMES_MAX = 10;
+
 const REPLICA_COLUMNS = [
   { title: "Replica" },
   { title: "State", className: "wide" },
@@ -77,24 +80,25 @@ function directoryChooser(dirs) {
 }
 
 /**
- * Renders a list such as "n1, 3 mirrors of n2".
+ * Renders a list such as "n1; web-1, web-2 (2 mirrors of n2)".
  * @param {Replica[]} replicas
  */
-function replicaNames(replicas) {
-  return replicas.map(({ member, mirrors }, i) => [
-    i > 0 && ", ",
-    mirrors ? `${formatCount(mirrors, "mirror")} of ` : "",
-    inlineText(member),
-  ]);
+export function replicaNames(replicas) {
+  return replicas.map(({ member, mirrors = 0, names = [] }, i) => {
+    const group = [mirrors > 0 && `${formatCount(mirrors, "mirror")} of `, inlineText(member)];
+    const listed = names.slice(0, NAMES_MAX).map((name, j) => [j > 0 && ", ", inlineText(name)]);
+    const named = [listed, listed.length < mirrors && ", …", " (", group, ")"];
+    return [i > 0 && "; ", listed.length > 0 ? named : group];
+  });
 }
 
 /**
  * @param {SettingsReport} report
  * @param {Edit} [latestEdit]
  */
-function replicasSection({ members }, latestEdit) {
-  const rows = members.map((replica) => {
-    const { member, mirrors, index, problem } = replica;
+function replicasSection({ replicas }, latestEdit) {
+  const rows = replicas.map((replica) => {
+    const { member, mirrors, names, index, problem } = replica;
     const reason = problem && h("p.reason", keyLink(problem.key), ": ", inlineText(problem.reason));
     const cells = [
       h("b", replicaNames([replica])),
@@ -102,7 +106,7 @@ function replicasSection({ members }, latestEdit) {
       replica.has_guard ? "on" : h("span.muted", "off"),
       index,
     ];
-    return { key: `${member} ${mirrors}`, cells };
+    return { key: `${member} ${mirrors} ${names}`, cells };
   });
 
   const subtitle = [
@@ -121,9 +125,20 @@ function replicasSection({ members }, latestEdit) {
  */
 function replicaBadge(replica, latestEdit) {
   if (!replica.is_reachable) return badge("warn", "unreachable");
-  if (replica.problem) return badge("bad", `refuses edit ${replica.problem.index}`);
-  if (latestEdit && replica.index <= latestEdit.previous) return badge("warn", "behind");
+  if (replica.problem) return badge("bad", `refuses ${refusedEdit(replica)}`);
+  if (latestEdit && replica.index <= latestEdit.previous) {
+    return [badge("warn", "behind"), h("p.reason", `Has not applied edit ${latestEdit.index}.`)];
+  }
   return staleness() ? badge("plain", "unknown") : badge("good", "up to date");
+}
+
+/**
+ * Names what a replica with a problem refuses.
+ * @param {ReplicaStatus} replica
+ */
+function refusedEdit({ index, problem, refused }) {
+  if (refused) return refused.or_later ? `edit ${refused.edit} and later ones` : `edit ${refused.edit}`;
+  return problem && problem.index > index ? "the stored settings" : "an edit of its file";
 }
 
 /**

@@ -5,17 +5,27 @@
 // predict its report. The page therefore asks for the verdict after each write, and reverts a refused edit.
 
 import {
-  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, onUserLeft, refreshAll, sendWrite,
-  setState, subtreeKey, viewUrl,
+  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, onUserLeft, query, refreshAll,
+  sendWrite, setState, viewUrl,
 } from "../lib/index.js";
 import { FormError, button, escapeInvisible, inlineText, keyText, notice } from "../parts/index.js";
+import { replicaNames } from "./settings.js";
+
+const GUARDED_TTL = "was given a TTL, although no guard can refuse its expiry.";
+
+/** @typedef {{tone: "warn" | "bad", title: string, lines: Child[], directory: string}} EditProblem */
 
 /**
- * The problem with the last edit. Unlike a toast, it stays until the user dismisses it or writes again.
- * @type {{problem?: {tone: "warn" | "bad", title: string, lines: Child[], directory: string}}}
+ * The problem with the last edit. It stays until it is over, or until the user dismisses it or writes again.
+ * If `followed` is set, its verdicts are polled, and `describe` says what is left of the problem.
+ * @type {{
+ *   problem?: EditProblem,
+ *   followed?: {verdictPath: string, describe: (verdicts: Verdict[]) => EditProblem | undefined},
+ * }}
  */
 const banner = {};
-onUserLeft(() => setState(banner, { problem: undefined }));
+const dismiss = () => setState(banner, { problem: undefined, followed: undefined });
+onUserLeft(dismiss);
 
 /** The error for an edit that was stored, but that replicas refused. Its message says if it was reverted. */
 export class EditRefusedError extends FormError {
@@ -31,12 +41,17 @@ export class EditRefusedError extends FormError {
 
 /** Renders the problem with the last edit, if there was one. */
 export function verdictBanner() {
+  if (banner.problem && banner.followed) {
+    const { verdictPath, describe } = banner.followed;
+    const { data } = query(verdictPath, `${verdictPath}&wait=false`, { isPolled: true });
+    if (data) banner.problem = describe(data.verdicts);
+  }
   if (!banner.problem) return undefined;
   const { tone, title, lines, directory } = banner.problem;
 
   const historyLink = h("a", { href: viewUrl("history", directory) }, "View or undo it in the history.");
   const text = [lines.map((line) => [line, " "]), tone === "warn" && historyLink];
-  return notice(tone, title, text, button("Dismiss", () => setState(banner, { problem: undefined })));
+  return notice(tone, title, text, button("Dismiss", dismiss));
 }
 
 /**
@@ -50,20 +65,26 @@ export function verdictBanner() {
  */
 export async function writeAndVerify(path, method, body) {
   const { result, verdictPath } = await sendWrite(path, method, body);
-  setState(banner, { problem: undefined });
+  dismiss();
   if (!verdictPath) return "";
 
-  const verdicts = await fetchVerdicts(verdictPath);
-  const refused = verdicts.find((verdict) => verdict.take_back);
-  if (refused) throw await revertRefusedEdit(refused, result.changes ?? []);
-
-  const withWarnings = verdicts.filter((verdict) => warningsOf(verdict).length > 0);
-  if (withWarnings.length > 0) {
-    const title = "The edit was saved, but needs your attention.";
-    const lines = withWarnings.flatMap(warningsOf);
-    const directory = withWarnings.length === 1 ? withWarnings[0].directory : "/";
-    setState(banner, { problem: { tone: "warn", title, lines, directory } });
+  let verdicts;
+  try {
+    /** @type {{verdicts: Verdict[]}} */
+    const response = await callApi(verdictPath);
+    verdicts = response.verdicts;
+  } catch (error) {
+    reportMissingVerdict(result.index, verdictPath, asApiError(error));
+    return "";
   }
+
+  const refused = verdicts.find((verdict) => verdict.take_back);
+  if (refused) throw await undoRefusedEdit(refused, result, verdictPath);
+
+  const wasSuperseded = verdicts.some((verdict) => verdict.is_superseded && replicaCount(verdict) > 0);
+  /** @param {Verdict[]} current */
+  const describe = (current) => describeSavedEdit(result.index, current, wasSuperseded);
+  setState(banner, { problem: describe(verdicts), followed: { verdictPath, describe } });
 
   let applied = 0;
   let total = 0;
@@ -75,37 +96,50 @@ export async function writeAndVerify(path, method, body) {
 }
 
 /**
- * Returns one verdict for each directory of settings that an edit has changed, or none if the request fails.
+ * The write itself has succeeded, so this must not look like a failure that the user should retry.
+ * @param {number} index
  * @param {string} verdictPath
- * @returns {Promise<Verdict[]>}
+ * @param {ApiError} error
  */
-async function fetchVerdicts(verdictPath) {
-  try {
-    const { verdicts } = await callApi(verdictPath);
-    return verdicts;
-  } catch (caught) {
-    // The write itself has succeeded, so this must not look like a failure that the user should retry.
-    const error = asApiError(caught);
-    if (error.code !== ERROR_CODE.unauthorized) {
-      const title = "The edit was saved, but it is unknown whether the replicas have applied it.";
-      const lines = [[inlineText(error.message), "."]];
-      setState(banner, { problem: { tone: "warn", title, lines, directory: "/" } });
-    }
-    return [];
-  }
+function reportMissingVerdict(index, verdictPath, error) {
+  if (error.code === ERROR_CODE.unauthorized) return;
+
+  const title = `Edit ${index} was saved, but it is unknown whether the replicas have applied it.`;
+  setState(banner, {
+    problem: { tone: "warn", title, lines: [[inlineText(error.message), "."]], directory: "/" },
+    followed: { verdictPath, describe: (verdicts) => describeSavedEdit(index, verdicts, false) },
+  });
 }
 
 /**
- * Reverts an edit that replicas have refused, unless another edit has followed it. Returns the error that
- * tells the user what has happened.
- * @param {Verdict} verdict
- * @param {Change[]} refusedChanges
+ * Returns what the user should know about an edit that stays in the store, if anything.
+ * @param {number} index
+ * @param {Verdict[]} verdicts
+ * @param {boolean} wasSuperseded Whether another edit had followed before the first verdict.
+ * @returns {EditProblem | undefined}
  */
-async function revertRefusedEdit(verdict, refusedChanges) {
-  const { directory, index, previous } = verdict;
+function describeSavedEdit(index, verdicts, wasSuperseded) {
+  const withWarnings = verdicts.filter((verdict) => warningsOf(verdict).length > 0);
+  const lines = withWarnings.flatMap(warningsOf);
+  if (wasSuperseded) {
+    lines.push("Another edit followed immediately, so the replicas may have seen only the newer values.");
+  }
+  if (lines.length === 0) return undefined;
+
+  const directory = withWarnings.length === 1 ? withWarnings[0].directory : "/";
+  return { tone: "warn", title: `Edit ${index} was saved, but needs your attention.`, lines, directory };
+}
+
+/**
+ * Undoes an edit that replicas have refused, with its changes outside the settings, unless one of its keys
+ * has changed again. Returns the error that tells the user what has happened.
+ * @param {Verdict} verdict
+ * @param {WriteResult} refused
+ * @param {string} refusedVerdictPath
+ */
+async function undoRefusedEdit(verdict, { index, changes }, refusedVerdictPath) {
   // The note omits the replicas' reason, because the reason can quote a value.
-  const note = `Take back edit ${index}, which replicas refuse`;
-  const path = apiPath("revert", subtreeKey(directory), { index: previous, unchanged_since: index, note });
+  const path = apiPath("undo", "", { index, note: `Take back edit ${index}, which replicas refuse` });
 
   let outcome;
   let restored;
@@ -113,34 +147,91 @@ async function revertRefusedEdit(verdict, refusedChanges) {
     const { result, verdictPath } = await sendWrite(path, "POST");
     if (result.changes.length > 0) {
       outcome = "It was reverted automatically.";
-      restored = { index: result.index, changes: [...refusedChanges, ...result.changes] };
+      restored = { index: result.index, changes: [...changes, ...result.changes] };
     } else {
-      outcome = "It was not reverted, because a revert skips keys whose TTL was renewed.";
+      outcome = "It was not reverted, because an undo skips keys whose TTL was renewed.";
     }
 
-    // Wait until the replicas have applied the revert. Otherwise, they would still be refusing this edit when
+    // Wait until the replicas have applied the undo. Otherwise, they would still be refusing this edit when
     // the user saves the next one, which then could not be reverted automatically.
     if (verdictPath) await callApi(verdictPath).catch(() => undefined);
   } catch (error) {
-    outcome = describeFailedRevert(asApiError(error));
+    outcome = describeFailedUndo(asApiError(error));
   }
 
   // The banner repeats the dialog's message, because the user may have closed the dialog while waiting.
-  const title = `${formatShare(verdict.refusing, verdict)} refused the edit. ${outcome}`;
-  const lines = verdict.refusals.map(({ key, reason }) => escapeInvisible(`${key}: ${reason}.`));
-  setState(banner, { problem: { tone: "bad", title, lines, directory } });
+  const refusers = verdict.refusing > 0 ? formatShare(verdict.refusing, verdict) : "A guard";
+  const title = `${refusers} refused edit ${index}. ${outcome}`;
+  const reasons = verdict.refusals.map(({ key, reason }) => escapeInvisible(`${key}: ${reason}.`));
+  if (verdict.expiring) reasons.push(escapeInvisible(`${verdict.expiring} ${GUARDED_TTL}`));
+
+  const rows = refusingRows(verdict);
+  const lines = [...reasons, rows.length > 0 && ["Refused by ", replicaNames(rows), "."]];
+  /** @type {EditProblem} */
+  const problem = { tone: "bad", title, lines, directory: verdict.directory };
+
+  /** @param {Verdict[]} verdicts */
+  const describe = (verdicts) => (verdicts.some(({ refusing }) => refusing > 0) ? problem : undefined);
+  const isStillRefused = !restored && verdict.refusing > 0;
+  const followed = isStillRefused ? { verdictPath: refusedVerdictPath, describe } : undefined;
+  setState(banner, { problem, followed });
   refreshAll();
 
-  return new EditRefusedError([title, ...lines].join(" "), restored);
+  return new EditRefusedError([title, ...reasons].join(" "), restored);
 }
 
 /** @param {ApiError} error */
-function describeFailedRevert(error) {
+function describeFailedUndo(error) {
   if (error.isTransient) return "It may or may not have been reverted. Check the history.";
   if (error.code === ERROR_CODE.compareFailed) {
-    return "It was not reverted, because the settings have been edited again since.";
+    return "It was not reverted, because one of its keys has been edited again since.";
   }
-  return `It was not reverted: ${escapeInvisible(error.message)}.`;
+  return `It was not reverted. ${escapeInvisible(error.message)}.`;
+}
+
+/**
+ * Returns the replicas that have read an edit and refuse it.
+ * @param {Verdict} verdict
+ */
+function refusingRows({ index, lagging }) {
+  return lagging.filter(({ problem }) => problem && problem.index >= index);
+}
+
+/**
+ * Says who refuses an edit and why, and why the edit is still in the store.
+ * @param {Verdict} verdict
+ * @returns {Child[]}
+ */
+function refusalLines(verdict) {
+  const rows = refusingRows(verdict);
+  const reasons = verdict.refusals.map(({ key, reason, is_older: isOlder }) => {
+    const refused = rows.find(({ problem }) => problem?.key === key && problem.reason === reason)?.refused;
+    const cause = isOlder && describeOlderCause(verdict, key, refused);
+    return [keyText(key), ": ", inlineText(reason), ".", cause];
+  });
+  return [
+    [`It is not active on ${formatShare(verdict.refusing, verdict)}`, listOf(rows), "."],
+    ...reasons,
+    `It was not taken back, because ${verdict.stays_because ?? "the replicas refused it too late"}.`,
+  ];
+}
+
+/**
+ * @param {Verdict} verdict
+ * @param {string} key
+ * @param {ReplicaStatus["refused"]} [refused]
+ */
+function describeOlderCause({ directory, index }, key, refused) {
+  // If a check of the whole settings fails, it names only the directory, so either edit may be the cause.
+  if (key === directory) return refused && ` This began with edit ${refused.edit}.`;
+
+  const edit = refused && refused.edit !== index ? `Edit ${refused.edit}` : "An earlier edit";
+  return ` ${edit} has caused this, so correct that first.`;
+}
+
+/** @param {ReplicaStatus[]} rows */
+function listOf(rows) {
+  return rows.length > 0 && [": ", replicaNames(rows)];
 }
 
 /**
@@ -153,23 +244,14 @@ function warningsOf(verdict) {
 
   if (replicaCount(verdict) === 0) {
     lines.push(["No running program uses ", keyText(verdict.directory), ", so none has checked the edit."]);
-  } else if (verdict.is_superseded) {
-    lines.push("Another edit followed immediately, so the replicas may have seen only the newer values.");
   }
-
-  if (verdict.refusing > 0) {
-    lines.push(`It is not active on ${formatShare(verdict.refusing, verdict)}.`);
-  }
-  for (const { key, reason, is_older: isOlder } of verdict.refusals) {
-    // If a check of the whole settings fails, it names only the directory, so either edit may be the cause.
-    const cause = key === verdict.directory
-      ? " The values from before this edit were not active either."
-      : " An earlier edit has caused this, so correct that first.";
-    lines.push([keyText(key), ": ", inlineText(reason), ".", isOlder && cause]);
-  }
+  if (verdict.refusing > 0) lines.push(...refusalLines(verdict));
   if (verdict.silent > 0) {
-    lines.push(`${formatShare(verdict.silent, verdict)} did not answer.`);
+    const refusing = refusingRows(verdict);
+    const silent = verdict.lagging.filter((row) => !refusing.includes(row));
+    lines.push([`${formatShare(verdict.silent, verdict)} did not answer`, listOf(silent), "."]);
   }
+  if (verdict.expiring) lines.push([keyText(verdict.expiring), ` ${GUARDED_TTL}`]);
 
   for (const [key, nearest] of Object.entries(verdict.unknown)) {
     const hint = nearest !== null && [" Did you mean ", keyText(nearest), "?"];

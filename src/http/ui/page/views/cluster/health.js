@@ -29,6 +29,16 @@ export function staleness() {
   return hasLeader ? undefined : "leaderless";
 }
 
+/** Returns a sentence that says why nothing can be written now, or `undefined` if there is no reason. */
+export function outageReason() {
+  const reasons = {
+    unreachable: "The server is unreachable.",
+    leaderless: "This member has no leader, because it is cut off or too many members are down.",
+    current: undefined,
+  };
+  return reasons[staleness() ?? "current"];
+}
+
 /** Renders the name of the page's member, with a dot whose colour shows the state of the connection. */
 export function connectionStatus() {
   const cluster = clusterQuery().data;

@@ -15,7 +15,7 @@ export function clusterView() {
 
 /** @param {Cluster} cluster */
 function clusterOverview(cluster) {
-  const { members, problems } = cluster;
+  const { members } = cluster;
   const voterCount = members.filter(({ role }) => role === "voter").length;
 
   const connectedMember = members.find(({ id }) => id === cluster.member);
@@ -31,7 +31,7 @@ function clusterOverview(cluster) {
       h("span", `Raft term ${cluster.term}`),
       healthBadge(cluster),
     ),
-    problemNotices(problems),
+    problemsNotice(cluster),
     section("Members", membersSubtitle, memberDiagram(cluster)),
     section("Activity", "The last two minutes, recorded while this page is open.", charts(cluster)),
   ];
@@ -49,14 +49,19 @@ function healthBadge({ problems, leader }) {
 }
 
 /**
- * Renders a warning for each problem. If consecutive problems share a remedy, only the first one shows it.
- * @param {Cluster["problems"]} problems
+ * Lists the problems in one warning, because they often have one cause. Without a leader, the remedies are
+ * folded, because together with the banner they would fill a phone's screen.
+ * @param {Cluster} cluster
  */
-function problemNotices(problems) {
-  return problems.map(({ text, remedy }, i) => {
-    const isRepeated = remedy === problems[i - 1]?.remedy;
-    return notice("warn", serverMessage(capitalize(text)), remedy && !isRepeated && serverMessage(remedy));
-  });
+function problemsNotice({ problems, leader }) {
+  if (problems.length === 0) return undefined;
+
+  const texts = problems.map(({ text }) => serverMessage(capitalize(text)));
+  const remedies = [...new Set(problems.flatMap(({ remedy }) => remedy ?? []))];
+  const title = texts.length === 1 ? texts : texts.map((text) => h("span.item", text));
+  const advice = remedies.map((remedy) => h("p", serverMessage(remedy)));
+  const details = leader ? advice : h("details", h("summary", "What to do"), advice);
+  return notice("warn", title, undefined, undefined, details);
 }
 
 /**

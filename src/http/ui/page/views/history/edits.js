@@ -1,12 +1,13 @@
 // The History view. It lists the edits of a key or directory, newest first.
 
 import {
-  apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, setState, storeNow, subtreeKey,
+  apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, saveVisit, savedVisit, setState,
+  storeNow, subtreeKey,
 } from "../../lib/index.js";
 import {
   button, emptyState, heading, inlineText, keyLink, keyText, notice, paginate, whenLoaded,
 } from "../../parts/index.js";
-import { describeChange } from "../review/change.js";
+import { describeChange, describeOrigin } from "../review/change.js";
 import { openReviewDialog } from "../review/dialog.js";
 
 const EDITS_PER_PAGE = 15;
@@ -23,7 +24,7 @@ const CHANGES_PER_PAGE = 10;
 /** @param {Route} route */
 export function historyView({ key }) {
   /** @type {HistoryPaging} */
-  const paging = remember(`history ${key}`, () => ({ pageStarts: [] }));
+  const paging = remember(`history ${key}`, () => savedVisit() ?? { pageStarts: [] });
 
   const until = paging.pageStarts.at(-1);
   const path = apiPath("edits", key, { limit: EDITS_PER_PAGE, until, reveal: true });
@@ -44,8 +45,14 @@ function timeline(key, { edits, more: hasOlder }, paging) {
       "The history contains only recent edits, and does not include keys that a process keeps alive.");
   }
 
-  const showNewer = () => setState(paging, { pageStarts: pageStarts.slice(0, -1) });
-  const showOlder = () => setState(paging, { pageStarts: [...pageStarts, edits[edits.length - 1].previous] });
+  /** @param {number[]} starts */
+  function turnTo(starts) {
+    setState(paging, { pageStarts: starts });
+    saveVisit(paging);
+  }
+
+  const showNewer = () => turnTo(pageStarts.slice(0, -1));
+  const showOlder = () => turnTo([...pageStarts, edits[edits.length - 1].previous]);
   return [
     h("ol.timeline", edits.map((edit) => timelineEntry(key, edit))),
     h("div.pager",
@@ -108,8 +115,9 @@ function changeList(key, edit) {
 function undoButton({ index, undoable }) {
   if (!undoable) return undefined;
 
-  /** @param {{key: string}} conflict */
-  const conflictNotice = ({ key }) => notice("bad", [keyText(key), " has changed since this edit."], [
+  /** @param {Conflict} conflict */
+  const conflictNotice = ({ key, edit }) => notice("bad", [keyText(key), " has changed since this edit."], [
+    edit && edit.index > index && [describeOrigin(edit), " "],
     "An undo would overwrite that change. To go back all the same, revert ", keyLink(key, "history"),
     " in its own history.",
   ]);
@@ -121,7 +129,9 @@ function undoButton({ index, undoable }) {
     submitLabel: "Undo",
     successMessage: `Edit ${index} was undone.`,
     defaultNote: `Undo edit ${index}`,
-    whenBlocked: (review) => review?.conflicts?.map(conflictNotice),
+    whenBlocked: (review) => (review?.done
+      ? notice("info", "There is nothing to undo.", "The keys are already as they were before this edit.")
+      : review?.conflicts?.map(conflictNotice)),
   });
   return button("Undo…", () => openReviewDialog(subject), { iconName: "undo" });
 }

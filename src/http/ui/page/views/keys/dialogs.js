@@ -1,11 +1,11 @@
 // The dialogs that create, copy or rename a key, set the TTL of a directory, and download a directory.
 
 import {
-  V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, isWithin, joinKey, mayCreateIn,
-  mayWrite, nameOf, parentOf, pathOfRelativeKey, secondsUntil, sendRequest, setState, splitKey, subtreeKey,
-  viewUrl,
+  ERROR_CODE, V3_OWN_VALUE, V3_RELATIVE_DIR, addNewDraft, apiPath, asApiError, callApi, drafts, h, isWithin,
+  joinKey, mayCreateIn, mayWrite, nameOf, parentOf, pathOfRelativeKey, secondsUntil, sendRequest, setState,
+  splitKey, subtreeKey, unescapeReserved, viewUrl,
 } from "../../lib/index.js";
-import { FormError, countdown, field, keyText, openDialog } from "../../parts/index.js";
+import { FormError, countdown, escapeInvisible, field, keyText, openDialog } from "../../parts/index.js";
 import { openCopyReview, openRenameReview, openTtlReview } from "../saving.js";
 
 /** The page cannot tell when the browser has saved a download, so it frees the data after this time. */
@@ -38,13 +38,13 @@ export function openNewKeyDialog(dir) {
       throw new FormError("You do not have permission to write this key. Choose another name.");
     }
 
-    const existing = await findNode(key);
+    const [existing, planned] = await Promise.all([findNode(key), checkNewKey(key)]);
     if (!isOpen()) return;
     if (existing) {
       throw new FormError("This key already exists. Choose another name, or cancel and edit that key.");
     }
 
-    if (!drafts.has(key)) addDraft(key, name.endsWith("/") && !state.isV3 ? "mkdir" : "set");
+    if (!drafts.has(key)) addNewDraft(key, name.endsWith("/") && !state.isV3 ? "mkdir" : "set", planned);
     location.hash = viewUrl("keys", key);
   }
 
@@ -91,11 +91,30 @@ async function findNode(key) {
 }
 
 /**
+ * Returns what the server knows about a new key, or `undefined` if it does not say. Throws a `FormError` if
+ * the store cannot have such a key.
+ * @param {string} key
+ * @returns {Promise<PlannedKey | undefined>}
+ */
+async function checkNewKey(key) {
+  try {
+    return await callApi(apiPath("nodes", key, { planned: true }));
+  } catch (caught) {
+    const { isTransient, code, message } = asApiError(caught);
+    if (isTransient || code === ERROR_CODE.unauthorized) return undefined;
+
+    // A server or a proxy rejects a very long URL before it looks at the key.
+    const reason = code === undefined ? "It is too long" : escapeInvisible(message);
+    throw new FormError(`This name cannot be used. ${reason}.`);
+  }
+}
+
+/**
  * Asks for the new path of a key or directory, and continues with the review.
  * @param {"Copy" | "Rename"} verb
  * @param {string} source
  */
-export function openTargetDialog(verb, source) {
+export function openTargetDialog(verb, source, isDir = false) {
   /**
    * @param {Record<string, string>} fields
    * @param {() => boolean} isOpen
@@ -108,7 +127,10 @@ export function openTargetDialog(verb, source) {
     const target = joinKey(splitKey(named.startsWith("/") ? named : `${parentOf(source)}/${named}`));
 
     // The review checks the target too, but here the user can still correct what was typed.
-    const existing = await findNode(target);
+    if (!mayWrite(target, isDir) && !(isDir && mayWrite(`${target}/`, true))) {
+      throw new FormError("You do not have permission to write this key. Choose another name.");
+    }
+    const [existing] = await Promise.all([findNode(target), checkNewKey(target)]);
     if (!isOpen()) return false;
     if (existing) throw new FormError("This key already exists. Choose another name.");
     if (isWithin(target, source)) throw new FormError("Choose a path outside of the original.");
@@ -119,14 +141,15 @@ export function openTargetDialog(verb, source) {
     return false;
   }
 
+  const value = unescapeReserved(source);
   /** @param {HTMLInputElement} input */
-  const selectName = (input) => input.setSelectionRange(source.lastIndexOf("/") + 1, source.length);
+  const selectName = (input) => input.setSelectionRange(value.lastIndexOf("/") + 1, value.length);
 
   openDialog(() => ({
     title: [`${verb} `, keyText(source)],
     body: [
       field("New key", {
-        name: "path", value: source, required: true, autocapitalize: "none", mounted: selectName,
+        name: "path", value, required: true, autocapitalize: "none", mounted: selectName,
       }),
       h("p.muted", "It can be in another directory. You will see a review before anything is written."),
     ],

@@ -2,7 +2,7 @@
 
 import {
   V3_ESCAPE, V3_RELATIVE_DIR, apiPath, drafts, h, isPending, isWithin, joinKey, nameOf, pendingDrafts, query,
-  remember, setState, splitKey, storeNow,
+  remember, saveVisit, savedVisit, setState, splitKey, storeNow,
 } from "../../lib/index.js";
 import { exactText, icon } from "../../parts/index.js";
 
@@ -29,14 +29,13 @@ const PREVIEW_CHARACTERS_MAX = 200;
 export function listingQuery(owner, key) {
   // The browser's history keeps the table's page, so that Back returns to it.
   const isTable = owner === "table";
-  const savedOptions = isTable && history.state?.key === key ? history.state.options : {};
   /** @type {{options: ListingOptions, isPolled?: boolean}} */
-  const state = remember(`${owner} ${key}`, () => ({ options: savedOptions }));
+  const state = remember(`${owner} ${key}`, () => ({ options: (isTable && savedVisit()) || {} }));
 
   /** @param {ListingOptions} options */
   function setOptions(options) {
     setState(state, { options });
-    if (isTable) history.replaceState({ key, options: { ...options, reveal: undefined } }, "");
+    if (isTable) saveVisit({ ...options, reveal: undefined });
   }
 
   const path = apiPath("nodes", key, { limit: PAGE_SIZES[owner], ...state.options });
@@ -64,12 +63,13 @@ function mayChangeUnannounced({ node, children = [], expires_with: expiringDir }
 export function unsavedChildren(dir, storedChildren = []) {
   /** @type {Map<string, KeyNode>} */
   const nodes = new Map();
-  for (const { key, base, kind, text } of pendingDrafts()) {
+  for (const { key, base, kind, text, isSecret = true } of pendingDrafts()) {
     if (base || key === dir || !isWithin(key, dir)) continue;
 
     const child = joinKey(splitKey(key).slice(0, splitKey(dir).length + 1));
     const isDir = child !== key || kind === "mkdir";
-    nodes.set(child, { key: child, dir: isDir, value: text.slice(0, PREVIEW_CHARACTERS_MAX) });
+    const value = isSecret ? undefined : text.slice(0, PREVIEW_CHARACTERS_MAX);
+    nodes.set(child, { key: child, dir: isDir, secret: isSecret, value });
   }
   for (const { key } of storedChildren) nodes.delete(key);
   return [...nodes.values()];

@@ -1,11 +1,11 @@
 // The Keys view. It shows the selected key as a directory, as a value, or in the editor.
 
 import {
-  ERROR_CODE, addDraft, apiPath, discardDrafts, drafts, h, mayCreateIn, mayRead, mayWrite, query, subtreeKey,
-  viewUrl,
+  ERROR_CODE, addDraft, addNewDraft, apiPath, deletionAbove, drafts, formatCount, h, isWithin, mayCreateIn,
+  mayRead, mayWrite, pendingDrafts, query, subtreeKey, viewUrl, withdrawDraft,
 } from "../../lib/index.js";
 import {
-  button, copyButton, emptyState, heading, maskedSecret, notice, valueCard, whenLoaded,
+  button, copyButton, emptyState, heading, keyLink, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
 import { deferred, deferredAction, preloadDeferred, renderDeferred } from "../loader.js";
 import { directoryActions, directoryTable, newKeyButton } from "./directory.js";
@@ -22,7 +22,7 @@ export function keysView({ key }) {
 
   if (draft?.kind === "set") {
     const editor = renderDeferred((views) => views.editor(draft, result));
-    return [keyHeading(key), result.data && nodeFacts(result.data), editor];
+    return [keyHeading(key), result.data && nodeFacts(result.data), deletionNotice(key), editor];
   }
   if (result.error?.code === ERROR_CODE.keyNotFound) {
     const isUnsavedDir = draft?.kind === "mkdir" || unsavedChildren(key).length > 0;
@@ -48,7 +48,11 @@ export function keysView({ key }) {
 
   return [
     keyHeading(key, actions),
-    whenLoaded(result, (listing) => [nodeFacts(listing), draft && draftNotice(draft), content(listing)]),
+    whenLoaded(result, (listing) => [
+      nodeFacts(listing),
+      draft ? draftNotice(draft) : deletionNotice(key),
+      content(listing),
+    ]),
   ];
 }
 
@@ -97,10 +101,10 @@ function nodeActions(key, listing, isMasked, toggleReveal) {
   // A leased key belongs to the process that renews it, which would not know about the new name.
   const canCopy = key !== "/" && !leased && mayRead(dir ? subtreeKey(key) : key, dir) && mayCreateIn("/");
   if (canCopy) {
-    actions.push(button("Copy to…", deferredAction((views) => views.openTargetDialog("Copy", key))));
+    actions.push(button("Copy to…", deferredAction((views) => views.openTargetDialog("Copy", key, dir))));
   }
   if (canCopy && mayWrite(key, dir)) {
-    actions.push(button("Rename…", deferredAction((views) => views.openTargetDialog("Rename", key))));
+    actions.push(button("Rename…", deferredAction((views) => views.openTargetDialog("Rename", key, dir))));
   }
   if (key !== "/" && mayWrite(key, dir)) {
     actions.push(button("Delete", () => addDraft(key, "remove", listing), { iconName: "remove" }));
@@ -121,15 +125,37 @@ function draftNotice(draft) {
   } else {
     title = "This key will be deleted when you save.";
   }
-  return notice("warn", title, "", button("Discard", () => discardDrafts([draft])));
+
+  const replaced = draft.replaced?.length ?? 0;
+  const isWritten = (/** @type {Draft} */ { key, kind }) => kind !== "remove" && isWithin(key, draft.key);
+  const later = draft.kind === "remove" ? pendingDrafts().filter(isWritten).length : 0;
+  const text = [
+    replaced > 0 && `This replaces ${formatCount(replaced, "unsaved edit")} in it.`,
+    later > 0 && `It will then be created again, with the ${formatCount(later, "key")} edited since.`,
+  ];
+  return notice("warn", title, text.filter(Boolean).join(" "), button("Discard", () => withdrawDraft(draft)));
+}
+
+/**
+ * Says what an unsaved deletion of a directory above means for `key`.
+ * @param {string} key
+ */
+function deletionNotice(key) {
+  const deletion = deletionAbove(key);
+  return deletion && notice("warn", [keyLink(deletion.key), " will be deleted when you save."],
+    "Only the keys that you edit from now on will be written again.");
 }
 
 /** @param {string} key */
 function missingKey(key) {
   const lastEdit = query(`last edit ${key}`, apiPath("edits", key, { limit: 1 }), { watchedKey: key });
+  const plannedPath = apiPath("nodes", key, { planned: true });
+  const planned = query(plannedPath, plannedPath, { watchedKey: key });
+  const canCreate = mayWrite(key) && Boolean(planned.data ?? planned.error);
+
   const historyLink = h("a", { href: viewUrl("history", key) }, "its history");
   return emptyState("file", "This key does not exist",
     lastEdit.data?.edits.length > 0 && ["You may be able to restore it from ", historyLink, "."],
-    mayWrite(key) && button("Create key", () => addDraft(key, "set"), { iconName: "add" }),
+    canCreate && button("Create key", () => addNewDraft(key, "set", planned.data), { iconName: "add" }),
   );
 }

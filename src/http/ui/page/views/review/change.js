@@ -1,8 +1,8 @@
 // Renders the change of one key, in the same way for a review and for the history.
 
-import { formatCount, formatDuration, formatSize, h } from "../../lib/index.js";
+import { formatAge, formatCount, formatDuration, formatSize, h, storeNow } from "../../lib/index.js";
 import { changeCard, difference } from "../../parts/difference.js";
-import { badge } from "../../parts/index.js";
+import { badge, inlineText, keyText } from "../../parts/index.js";
 
 /** A write that keeps a deadline sends the remaining time, so the deadline can move by about this much. */
 const DEADLINE_TOLERANCE_MS = 2000;
@@ -14,7 +14,7 @@ const DEADLINE_TOLERANCE_MS = 2000;
  * @param {Child} [actions]
  */
 export function describeChange(id, change, time, actions) {
-  const { key, before, after, later = 0, expired } = change;
+  const { key, before, after, later = 0, expired, expires_with: expiringDir, outlives } = change;
   const laterLabel = before?.dir && !after ? `${formatCount(later, "key")} written later` : "changed later";
   const headerEnd = [
     later > 0 && badge("warn", laterLabel),
@@ -23,8 +23,30 @@ export function describeChange(id, change, time, actions) {
     actions,
   ];
 
+  const timeLeft = expiringDir && formatDuration(expiringDir.expires - time);
+  const isPermanent = !expiringDir && !after?.expires && !after?.lease;
+  const inherited = [
+    expiringDir && ["Expires with ", keyText(expiringDir.key), ` in ${timeLeft}.`],
+    outlives && ["Will not expire with ", keyText(outlives), isPermanent ? ", and is permanent." : "."],
+  ];
+  const content = [inherited.map((line) => line && h("p.muted", line)), changeContent(id, change)];
+
   // One key can occur twice, if a file replaces a directory. So the card is identified by `id`.
-  return h("div", { key: id }, changeCard(key, before, after, headerEnd, changeContent(id, change)));
+  return h("div", { key: id }, changeCard(key, before, after, headerEnd, content));
+}
+
+/**
+ * Renders a sentence that says who has made an edit, when and why.
+ * @param {EditOrigin} origin
+ */
+export function describeOrigin({ index, time, author, author_kind: authorKind, note, expired }) {
+  const age = formatAge(storeNow() - time);
+  if (expired) return `A TTL ran out ${age}.`;
+  return [
+    `Edit ${index}, ${age}`,
+    author && [authorKind === "user" ? " by " : ` through ${authorKind} `, h("b", inlineText(author))],
+    note ? [": “", inlineText(note), "”"] : ".",
+  ];
 }
 
 /**

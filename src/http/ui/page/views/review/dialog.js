@@ -2,14 +2,15 @@
 //
 // It shows the server's dry run, and guesses nothing. That review comes with a token, which the dialog sends
 // back when the user confirms. If the write would now do anything else, the server refuses it, and the dialog
-// shows a new review.
+// shows a new review. While the dialog is open, it repeats the dry run, so that it stays true.
 
 import {
   ERROR_CODE, apiPath, asApiError, callApi, connection, h, onUserLeft, setState,
 } from "../../lib/index.js";
 import {
-  button, field, inlineText, inputValue, notice, openDialog, pager, reportSuccess,
+  button, field, focusDialog, inlineText, inputValue, notice, openDialog, pager, reportSuccess,
 } from "../../parts/index.js";
+import { outageReason } from "../cluster/health.js";
 import { EditRefusedError, writeAndVerify } from "../verdict.js";
 import { describeChange } from "./change.js";
 import { dangersOf, totalsLine } from "./summary.js";
@@ -28,6 +29,9 @@ import { dangersOf, totalsLine } from "./summary.js";
  * @property {(review?: Review) => Child} [whenBlocked] Renders conflicts, or whatever else helps the user
  *   while the write cannot be made.
  * @property {() => void} [onWritten]
+ * @property {() => void} [onUnconfirmed] Called if the outcome of the write is unknown.
+ * @property {(review: Review) => boolean} [mayConflictWithItself] Whether such a write can explain what the
+ *   review has found. By default, that is assumed as long as the intent is the same.
  * @property {(restored: WriteResult) => void} [onTakenBack] Called if replicas have refused the write, and
  *   it was reverted automatically.
  */
@@ -38,7 +42,9 @@ import { dangersOf, totalsLine } from "./summary.js";
  * @property {Review} [review] This and `error` are both missing until the server has responded.
  * @property {ApiError} [error]
  * @property {number} offset The position of the first change that is shown.
- * @property {number} checkedAt
+ * @property {number} nextCheckAt The earliest time to repeat the dry run. It is infinite during a request.
+ * @property {number} [checkedIndex] The store's index when the last dry run began.
+ * @property {boolean} [isOutdated] Whether the write would now do something else than `review` shows.
  * @property {boolean} [isRenewed] Whether the review has replaced one that the user had already seen.
  * @property {boolean} [hasFailed] Whether the write was refused, or its response was lost.
  */
@@ -46,8 +52,10 @@ import { dangersOf, totalsLine } from "./summary.js";
 const REVIEW_PATH = apiPath("review");
 const CHANGES_PER_PAGE = 20;
 
-/** Interval between dry runs while they fail with a transient error. */
-const RETRY_MS = 5000;
+/** The pause after a dry run is this many times as long as it took, within the two limits below. */
+const PAUSE_FACTOR = 5;
+const PAUSE_MS_MIN = 900;
+const PAUSE_MS_MAX = 10_000;
 
 /** A character takes at most four bytes, so a note of this length fits the server's limit of 1,024 bytes. */
 const NOTE_CHARACTERS_MAX = 256;
@@ -68,34 +76,71 @@ onUserLeft(() => (unconfirmedIntent = undefined));
  */
 export function openReviewDialog(prepare) {
   /** @type {ReviewState} */
-  const state = { subject: prepare(recheck), offset: 0, checkedAt: 0 };
+  const state = { subject: prepare(recheck), offset: 0, nextCheckAt: Infinity };
   let requestCount = 0;
 
   function recheck() {
+    // The button that has called this disappears, and would take the keyboard focus with it.
+    focusDialog();
     setState(state, { subject: prepare(recheck), isRenewed: false, hasFailed: false });
     return startOver();
   }
 
   function startOver() {
-    setState(state, { review: undefined, error: undefined, checkedAt: performance.now() });
+    setState(state, { review: undefined, error: undefined, isOutdated: false });
     return loadPage(0);
+  }
+
+  /**
+   * Makes a dry run. Returns `undefined` if another request has begun since, because a late response must not
+   * approve a newer subject.
+   * @param {number} offset
+   */
+  async function check(offset) {
+    requestCount += 1;
+    const request = requestCount;
+    const start = performance.now();
+    state.nextCheckAt = Infinity;
+    state.checkedIndex = connection.index;
+
+    const result = await dryRun(state.subject, offset);
+    if (request !== requestCount) return undefined;
+
+    const end = performance.now();
+    state.nextCheckAt = end + Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (end - start)));
+    return result;
   }
 
   /** @param {number} offset */
   async function loadPage(offset) {
-    requestCount += 1;
-    const request = requestCount;
-    const { review, error } = await dryRun(state.subject, offset);
-
-    // A late response must not approve a newer subject.
-    if (request !== requestCount) return;
+    const result = await check(offset);
+    if (!result) return;
 
     // The pages that the user has already read belong to the old token.
+    const { review, error } = result;
     if (review && state.review && review.token !== state.review.token) {
       state.isRenewed = true;
       await startOver();
     } else {
       setState(state, { review, error, offset });
+    }
+  }
+
+  /** Repeats the dry run in the background. */
+  async function follow() {
+    const offset = state.review?.total ? state.offset : 0;
+    const result = await check(offset);
+    if (!result) return;
+
+    // Other changes never take the place of those that the user has read, and may be about to confirm.
+    const { review, error } = result;
+    const shown = state.review?.total ? state.review : undefined;
+    if (shown && error?.isTransient) {
+      setState(state, { error });
+    } else if (shown && review?.total && review.token !== shown.token) {
+      setState(state, { error, isOutdated: true });
+    } else {
+      setState(state, { review, error, offset, isOutdated: false });
     }
   }
 
@@ -109,54 +154,83 @@ export function openReviewDialog(prepare) {
 
   /** @param {Record<string, string>} fields */
   async function submit({ note }) {
-    const { subject, review } = state;
     if (isAlreadySaved(state)) return finish("");
-
-    const body = { intent: subject.intent, confirm: review?.token, note: note || subject.defaultNote };
-    try {
-      return finish(await writeAndVerify(REVIEW_PATH, "POST", body));
-    } catch (error) {
-      if (error instanceof EditRefusedError) {
-        if (error.restored) subject.onTakenBack?.(error.restored);
-        await recheck();
-        state.hasFailed = true;
-        throw error;
-      }
-      if (asApiError(error).isTransient) unconfirmedIntent = JSON.stringify(subject.intent);
-      if (asApiError(error).code !== ERROR_CODE.compareFailed) {
-        state.hasFailed = true;
-        throw error;
-      }
+    if (!state.isOutdated) {
+      const detail = await write(note);
+      if (detail !== undefined) return finish(detail);
     }
 
     // The review is outdated. The cause may be this very write, if the response to an earlier attempt was
     // lost.
     state.isRenewed = true;
     await startOver();
-    const isDone = isUnconfirmed(subject) && (state.review?.done || state.review?.total === 0);
-    return isDone ? finish("The changes had already been written.") : false;
+    return isAlreadySaved(state) ? finish("The changes had already been written.") : false;
+  }
+
+  /**
+   * Makes the reviewed write, and returns what the replicas say, or `undefined` if the review is outdated.
+   * @param {string} note
+   */
+  async function write(note) {
+    const { subject, review } = state;
+    const body = { intent: subject.intent, confirm: review?.token, note: note || subject.defaultNote };
+
+    // A dry run would take this write for a conflict.
+    requestCount += 1;
+    state.nextCheckAt = Infinity;
+    try {
+      return await writeAndVerify(REVIEW_PATH, "POST", body);
+    } catch (error) {
+      state.nextCheckAt = performance.now() + PAUSE_MS_MIN;
+      if (error instanceof EditRefusedError) {
+        if (error.restored) subject.onTakenBack?.(error.restored);
+        await recheck();
+      } else if (asApiError(error).code === ERROR_CODE.compareFailed) {
+        return undefined;
+      } else if (asApiError(error).isTransient) {
+        unconfirmedIntent = JSON.stringify(subject.intent);
+        subject.onUnconfirmed?.();
+      }
+      state.hasFailed = true;
+      throw error;
+    }
   }
 
   openDialog(() => {
-    const { subject, review, error } = state;
+    // The dialog is redrawn every second, so the dry runs need no timer of their own.
+    const outage = outageReason() ?? (state.error?.isTransient ? `${state.error.message}.` : undefined);
+    if (!outageReason() && isCheckDue(state)) follow();
 
-    // The dialog is redrawn every second, so the retry needs no timer of its own.
-    if (error?.isTransient && performance.now() > state.checkedAt + RETRY_MS) startOver();
-
-    const dangers = review?.token ? [...dangersOf(review, subject.intent), ...(subject.warnings ?? [])] : [];
+    const { subject, review, isOutdated } = state;
     const isSaved = isAlreadySaved(state);
+    const plan = review?.token && !isSaved && !isOutdated ? review : undefined;
+    const dangers = plan ? [...dangersOf(plan, subject.intent), ...(subject.warnings ?? [])] : [];
+    const submitLabel = isOutdated ? "Review again" : subject.submitLabel;
     return {
       title: subject.title,
-      body: review?.token ? planBody(state, review, dangers, loadPage) : blockedBody(state, recheck),
+      body: plan ? planBody(state, plan, dangers, outage, loadPage) : blockedBody(state, outage, recheck),
       footer: !isSaved && noteField(subject, review, dangers.length > 0),
-      submitLabel: isSaved ? "Done" : subject.submitLabel,
-      isBlocked: !review?.total && !isSaved,
+      submitLabel: isSaved ? "Done" : submitLabel,
+      isBlocked: !isSaved && (!review?.total || outage !== undefined),
       isDangerous: dangers.length > 0,
+      hidesError: isSaved,
       isWide: true,
       submit,
     };
   });
   startOver();
+}
+
+/**
+ * Whether a new dry run may have another result than the last one.
+ * @param {ReviewState} state
+ */
+function isCheckDue({ review, error, nextCheckAt, checkedIndex }) {
+  const hasTtl = (/** @type {KeyChange} */ { before, after, expires_with: expiringDir }) =>
+    Boolean(before?.expires ?? after?.expires ?? expiringDir);
+  const countsDown = Boolean(review?.expires_with?.length) || review?.changes?.some(hasTtl);
+  const mayDiffer = connection.index !== checkedIndex || error?.isTransient || countsDown;
+  return mayDiffer && performance.now() > nextCheckAt;
 }
 
 /**
@@ -203,7 +277,7 @@ async function dryRun({ intent }, offset) {
  * @param {ReviewState} state
  */
 function isAlreadySaved({ subject, review }) {
-  return isUnconfirmed(subject) && Boolean(review?.done);
+  return isUnconfirmed(subject) && Boolean(review?.done || review?.total === 0);
 }
 
 /** @param {ReviewSubject} subject */
@@ -216,16 +290,18 @@ function isUnconfirmed({ intent }) {
  * @param {ReviewState} state
  * @param {Review} review
  * @param {Child[]} dangers
+ * @param {string | undefined} outage Why nothing can be written now.
  * @param {(offset: number) => void} loadPage
  */
-function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, loadPage) {
+function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, outage, loadPage) {
   const { total = 0, changes = [] } = review;
   if (total === 0) return h("p", "There is nothing to change.");
 
-  const isHarmless = dangers.length === 0 && !isRenewed && !hasFailed;
+  const isHarmless = dangers.length === 0 && !isRenewed && !hasFailed && !outage;
   return [
+    outage && outageNotice(outage),
     isRenewed && notice("warn", "The keys have changed since the last review.", "Check this new one."),
-    isRenewed && unconfirmedNotice(),
+    isRenewed && unconfirmedNotice(subject, review),
     dangers,
     isHarmless && notice("good", "Ready to save.",
       "The server has checked these changes. They will be written together, or not at all."),
@@ -242,25 +318,41 @@ function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, lo
 /**
  * Tells the user why the write cannot be made yet.
  * @param {ReviewState} state
+ * @param {string | undefined} outage
  * @param {() => void} recheck
  */
-function blockedBody(state, recheck) {
-  const { subject, review, error } = state;
+function blockedBody(state, outage, recheck) {
+  const { subject, review, error, isOutdated } = state;
   if (isAlreadySaved(state)) {
     return notice("good", "These changes are already saved.", "Only the server's response was lost.");
   }
+  if (outage) return [outageNotice(outage), subject.whenBlocked?.()];
   if (error) {
-    const title = error.isTransient ? "The edits cannot be checked now." : "The server refused the edits.";
     const retry = button("Check again", recheck);
-    return [notice("bad", title, inlineText(error.message), retry), subject.whenBlocked?.()];
+    const refusal = notice("bad", "The server refused the edits.", inlineText(error.message), retry);
+    return [refusal, subject.whenBlocked?.()];
   }
-  if (review || !subject.intent) return [unconfirmedNotice(), subject.whenBlocked?.(review)];
-
-  const title = connection.hasLeader ? "Checking the edits…" : "Waiting for the cluster to elect a leader…";
-  return notice("info", title);
+  if (isOutdated) {
+    return notice("warn", "The keys have changed since this review.",
+      "The write would now do something else.");
+  }
+  if (review || !subject.intent) {
+    return [review && unconfirmedNotice(subject, review), subject.whenBlocked?.(review)];
+  }
+  return notice("info", "Checking the edits…");
 }
 
-function unconfirmedNotice() {
-  return unconfirmedIntent && notice("warn", "Your last attempt may have been written.",
+/** @param {string} outage */
+function outageNotice(outage) {
+  return notice("bad", "The edits cannot be checked now.", [inlineText(outage), " The page keeps trying."]);
+}
+
+/**
+ * @param {ReviewSubject} subject
+ * @param {Review} review
+ */
+function unconfirmedNotice(subject, review) {
+  const mayBeOwn = subject.mayConflictWithItself?.(review) ?? isUnconfirmed(subject);
+  return mayBeOwn && notice("warn", "Your last attempt may have been written.",
     "The server has not confirmed it, so some of the newer changes may be your own. Check the history.");
 }

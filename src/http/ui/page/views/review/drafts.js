@@ -2,13 +2,19 @@
 // user began to edit it, the dialog shows both versions of that key, and the user chooses one.
 
 import {
-  cached, contentToWrite, discardDrafts, drafts, draftsNote, formatCount, h, pendingDrafts, rebaseDrafts,
-  storeNow, ttlToWrite, validationError, viewUrl,
+  cached, contentToWrite, deletionAbove, discardDrafts, drafts, draftsNote, formatCount, h, pendingDrafts,
+  rebaseDrafts, storeNow, ttlToWrite, validationError, viewUrl, withdrawDraft,
 } from "../../lib/index.js";
 import { syntaxWarning } from "../../lib/syntax/index.js";
 import { changeCard } from "../../parts/difference.js";
 import { badge, button, closeDialog, inlineText, keyText, notice } from "../../parts/index.js";
-import { changeContent, lifetimeBadge } from "./change.js";
+import { changeContent, describeOrigin, lifetimeBadge } from "./change.js";
+
+/**
+ * The drafts of the last save whose response was lost. A draft whose conflict is resolved is a new object.
+ * @type {WeakSet<Draft>}
+ */
+let unconfirmedDrafts = new WeakSet();
 
 /**
  * Describes the write that saves all drafts.
@@ -17,7 +23,8 @@ import { changeContent, lifetimeBadge } from "./change.js";
  */
 export function draftsSubject(recheck) {
   // Copy the drafts, because the user can close the dialog and keep typing during a slow save.
-  const reviewed = pendingDrafts().map((draft) => ({ ...draft }));
+  const originals = pendingDrafts();
+  const reviewed = originals.map((draft) => ({ ...draft }));
   const isValid = !reviewed.some(validationError);
 
   return {
@@ -26,10 +33,17 @@ export function draftsSubject(recheck) {
     submitLabel: "Save",
     successMessage: `Saved ${formatCount(reviewed.length, "edit")}.`,
     note: draftsNote,
-    warnings: reviewed.map(syntaxNotice).filter(Boolean),
+    warnings: [...reviewed.map(syntaxNotice), ...reviewed.map(rewriteNotice)].filter(Boolean),
     actionsFor: (key) => button("Discard", () => discard(key, recheck)),
     whenBlocked: (review) => blockedDrafts(reviewed, review, recheck),
+    onUnconfirmed: () => (unconfirmedDrafts = new WeakSet(originals)),
+    // A save is atomic, so it was not written if one of its keys is unchanged.
+    mayConflictWithItself({ conflicts = [] }) {
+      const sent = originals.filter((draft) => unconfirmedDrafts.has(draft));
+      return sent.length > 0 && sent.every((draft) => conflicts.some(({ key }) => key === draft.key));
+    },
     onWritten() {
+      unconfirmedDrafts = new WeakSet();
       discardDrafts(reviewed.filter((copy) => JSON.stringify(copy) === JSON.stringify(drafts.get(copy.key))));
     },
     // The drafts are kept, so that the user can correct them.
@@ -39,7 +53,7 @@ export function draftsSubject(recheck) {
 
 /** @param {Draft} draft */
 function toRequest(draft) {
-  const { key, kind, base, index, ttl } = draft;
+  const { key, kind, base, index, ttl, expiresWith, isSecret } = draft;
 
   // Heartbeats change the index of a key with a TTL or a lease, so the server has to compare its value.
   const isValueKnown = base?.value !== undefined || base?.base64 !== undefined;
@@ -53,7 +67,18 @@ function toRequest(draft) {
     // An empty field becomes 0, which makes the key permanent.
     ttl: ttl === undefined ? undefined : Number(ttl),
     seen: base && { index, modified: base.modified, content },
+    expires_with: expiresWith,
+    // A stored secret stays one when it is overwritten, but not after it was deleted.
+    secret: isSecret && !base?.secret ? true : undefined,
   };
+}
+
+/** @param {Draft} draft */
+function rewriteNotice({ key, kind }) {
+  const deletion = kind !== "remove" && deletionAbove(key);
+  if (!deletion) return undefined;
+  return notice("warn", [keyText(key), " is written after ", keyText(deletion.key), " is deleted."],
+    "So the directory will exist again. To prevent that, discard the edit of this key.");
 }
 
 /** @param {Draft} draft */
@@ -70,7 +95,8 @@ function syntaxNotice(draft) {
  * @param {() => void} recheck
  */
 function discard(key, recheck) {
-  discardDrafts(pendingDrafts().filter((draft) => draft.key === key));
+  const draft = drafts.get(key);
+  if (draft) withdrawDraft(draft);
   if (pendingDrafts().length === 0) {
     closeDialog();
   } else {
@@ -94,7 +120,7 @@ function blockedDrafts(reviewed, review, recheck) {
       notice("bad", "One of your edits is invalid.", "Choose Cancel, and correct the key marked below."),
     reviewed.map((draft) => {
       const conflict = conflicts.find(({ key }) => key === draft.key);
-      if (review && conflict) return conflictCard(draft, conflict.node, review.index, recheck);
+      if (review && conflict) return conflictCard(draft, conflict, review.index, recheck);
 
       const error = validationError(draft);
       const discardButton = button("Discard", () => discard(draft.key, recheck));
@@ -107,21 +133,24 @@ function blockedDrafts(reviewed, review, recheck) {
 /**
  * Renders another client's change beside the user's draft, with a button to keep each of them.
  * @param {Draft} draft
- * @param {KeyNode | undefined} stored The current node, unless it was deleted.
- * @param {number} index The store's index at which `stored` was read.
+ * @param {Conflict} conflict
+ * @param {number} index The store's index at which the conflict was found.
  * @param {() => void} recheck
  */
-function conflictCard(draft, stored, index, recheck) {
+function conflictCard(draft, { node: stored, edit }, index, recheck) {
   const { key, base, kind } = draft;
 
   function keepMine() {
     if (kind === "remove" && !stored) {
+      // The edits that this deletion has replaced must not return.
+      drafts.set(key, { ...draft, replaced: [] });
       discard(key, recheck);
       return;
     }
 
     // Base the draft on the stored version, so that saving overwrites that version.
-    drafts.set(key, { ...draft, base: stored, index, ttl: ttlAfterConflict(draft, stored) });
+    const isSecret = stored?.secret || draft.isSecret;
+    drafts.set(key, { ...draft, base: stored, index, isSecret, ttl: ttlAfterConflict(draft, stored) });
     recheck();
   }
 
@@ -144,6 +173,7 @@ function conflictCard(draft, stored, index, recheck) {
     h("div.conflict",
       h("section",
         h("header", h("h3", theirTitle), button("Keep theirs", () => discard(key, recheck))),
+        edit && edit.index > draft.index && h("p.muted", describeOrigin(edit)),
         stored && !stored.unreadable && lifetimeLine(lifetimeBadge(base, stored, storeNow())),
         theirChange,
       ),
@@ -201,15 +231,15 @@ function versionAfterSave(draft) {
 
 /**
  * @param {Draft} draft
- * @param {boolean} [isSecret]
+ * @param {boolean} [replacesSecret]
  */
-function draftDifference(draft, isSecret) {
-  const { key, kind, base } = draft;
+function draftDifference(draft, replacesSecret) {
+  const { key, kind, base, isSecret = true } = draft;
 
   // A secret can be deleted without being revealed, so the page may never have loaded its value.
   if (kind === "remove" && base?.secret) return h("p.muted", "The secret value is not shown.");
 
   const version = versionAfterSave(draft);
-  const after = version && { ...version, key, secret: isSecret };
+  const after = version && { ...version, key, secret: isSecret || replacesSecret };
   return changeContent(`mine ${key}`, { key, before: base, after });
 }

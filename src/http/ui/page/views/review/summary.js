@@ -1,6 +1,6 @@
 // Summarises a review: how many keys it affects, and each reason why the user should think twice.
 
-import { formatCount, formatNumber, h } from "../../lib/index.js";
+import { formatCount, formatDuration, formatNumber, h } from "../../lib/index.js";
 import { inlineText, keyText, notice } from "../../parts/index.js";
 
 const ENDING_LABELS = { holds: "Lock", waits: "Waiter for the lock", registered: "Registration" };
@@ -36,6 +36,15 @@ export function dangersOf(review, intent = {}) {
   }
   if ("expire" in intent && changes[0]?.after?.expires) {
     dangers.push(notice("warn", "The directory and everything in it will be deleted when the TTL runs out."));
+  }
+  for (const { key, expires } of review.expires_with ?? []) {
+    const timeLeft = formatDuration(expires - review.now);
+    dangers.push(notice("warn", ["What you write in ", keyText(key), ` will expire in ${timeLeft}.`],
+      "That directory has a TTL, and is deleted with everything in it."));
+  }
+  for (const dir of review.outlives ?? []) {
+    dangers.push(notice("warn", ["What you write will not expire with ", keyText(dir), "."],
+      "It was to end with the TTL of that directory. Its new lifetime is shown below."));
   }
   if (!review.revertible && (keys.deleted > 0 || keys.changed > 0 || review.unreadable)) {
     dangers.push(notice("bad", "This is too large for the history, so you cannot count on undoing it.",
