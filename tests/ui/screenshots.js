@@ -75,6 +75,9 @@ const load = setInterval(() => {
   }
 }, 500);
 
+/** Whether the scene of a conflict has changed a value, which the next look must not see. */
+let hasConflicted = false;
+
 /**
  * The steps that lead to each screenshot. They share one tab, so each scene depends on the previous ones.
  * @type {Record<string, (page: import("./support/tab.js").Page) => Promise<unknown>>}
@@ -101,8 +104,8 @@ const SCENES = {
   review: (page) => button(page, "Review").click().then(() => see(page, "Ready to save.")),
   async conflict(page) {
     await store.set({ "/shop/banner": "Free returns until Sunday" });
+    hasConflicted = true;
     await see(page, "Changed by someone else");
-    await store.set({ "/shop/banner": "Free shipping until Sunday" });
   },
   async problem(page) {
     await page.keyboard.press("Escape");
@@ -127,6 +130,7 @@ try {
     const last = scenes.findLastIndex(([name]) => wanted.test(`${name}-${look}`));
     if (last < 0) continue;
     await cluster.heal();
+    if (hasConflicted) await store.set({ "/shop/banner": "Free shipping until Sunday" });
     const { page, faults } = await openTab(browser, `${url}/ui/`, options);
     for (const [name, play] of scenes.slice(0, last + 1)) {
       await play(page);

@@ -127,9 +127,13 @@ fn an_import_has_a_verdict_for_each_directory() {
     fleet.store.set("/limits/free", 1).unwrap();
     let _app = fleet.guarded::<App>();
     let _limits = fleet.replica::<BTreeMap<String, u32>>(|mirror| mirror.settings("/limits").guard());
-    let (code, _, err) =
-        fleet.import("/", r#"{"app": {"pool": "x"}, "limits": {"free": "x"}}"#, &["--verify"]);
-    assert!(code == 4 && err.contains("warning: /app: ") && err.contains("warning: /limits: "), "{err}");
+    let json = r#"{"app": {"pool": "x"}, "limits": {"free": "x"}}"#;
+    let (code, _, err) = fleet.import("/", json, &["--verify"]);
+    assert!(code == 4 && err.contains("the edit was taken back"), "{err}");
+    assert_eq!([fleet.value("/app/pool"), fleet.value("/limits/free")], ["20", "1"]);
+
+    let (code, _, err) = fleet.import("/", json, &["--no-verify"]);
+    assert!(code == 0 && err.contains("warning: /app: ") && err.contains("warning: /limits: "), "{err}");
 }
 
 #[cfg(feature = "settings-file")]
