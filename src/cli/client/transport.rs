@@ -320,6 +320,8 @@ impl Transport {
         };
         add(HOST, UrlParts::of(origin.text).address);
         add(USER_AGENT, concat!("spinney/", env!("CARGO_PKG_VERSION")));
+        // No page can send this header, so the server accepts any name under which the user reaches it.
+        add(HeaderName::from_static("sec-spinney-host-checked"), "1");
         if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
         }

@@ -42,7 +42,8 @@ fn drop_at_next_edit<T: Send + Sync + 'static>(live: Live<T>) {
 
 #[test]
 fn each_kind_of_handle_keeps_the_store_open_until_it_is_dropped() {
-    let handles: [fn(&Live<Workers>) -> Box<dyn Any>; 7] = [
+    type TakeHandle = fn(&Live<Workers>) -> Box<dyn Any>;
+    let handles: [TakeHandle; 7] = [
         |live| Box::new(live.clone()),
         |live| Box::new(live.updates().into_iter()),
         |live| Box::new(live.updates_of(Option::is_some)),
