@@ -624,6 +624,19 @@ fn host_whitelist_refuses_other_hosts_and_names_the_flag() {
 }
 
 #[test]
+fn the_cli_reaches_a_server_under_a_name_that_a_browser_may_not_use() {
+    let server = Server::spinney(&[]);
+    let refused = server.request("PUT", "http://db.example.com/v2/keys/a", "value=1");
+    assert!(refused.starts_with("HTTP/1.1 421"), "{refused}");
+
+    // With the server as its proxy, the CLI sends the name without resolving it.
+    let mut command = patient_client();
+    command.env("HTTP_PROXY", &server.url).env_remove("NO_PROXY").env_remove("no_proxy");
+    let output = command.args(["--endpoints", "http://db.example.com", "set", "/a", "1"]).run();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn client_certificates_are_required_at_every_port_or_nothing_starts() {
     let tls = ["--cert-file=a", "--key-file=b", "--trusted-ca-file=c"];
     for urls in [
