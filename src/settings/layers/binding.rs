@@ -8,9 +8,11 @@
 //!   1 whole                    the directory replaces the lower list
 //!   1 items 0:9a3f01c2 2:…     it edits these items, each given with a checksum of its identity
 //!   1 variant 5d41402a kind    it edits the variant whose tag has this checksum
-//!   1 untagged 0c1b… 77e2…     it edits the variant that has these names, and requires these (two checksums)
+//!   2 variants                 it edits untagged or several enums, each of which has a further line:
+//!   variant 5d41402a kind        as above
+//!   untagged 0c1b… 77e2…         the variant that has these names, and requires these (two checksums)
 //! ```
-//! The leading number is the format. Several enums can share a directory, and each then has a line.
+//! The leading number is the format.
 //! [`lists`](super::lists) binds lists, and `reconcile::bound_variants` binds variants.
 
 use std::fmt;
@@ -78,11 +80,11 @@ pub(crate) enum BoundVariant {
 
 impl BoundVariant {
     fn parse(line: &str) -> Option<Self> {
-        if let Some(variant) = line.strip_prefix("1 variant ") {
+        if let Some(variant) = line.strip_prefix("variant ") {
             let (digits, tag) = variant.split_once(' ')?;
             return Some(Self::Tagged { checksum: parse_checksum(digits)?, tag: tag.to_owned() });
         }
-        let (names, required) = line.strip_prefix("1 untagged ")?.split_once(' ')?;
+        let (names, required) = line.strip_prefix("untagged ")?.split_once(' ')?;
         Some(Self::Untagged { names: parse_checksum(names)?, required: parse_checksum(required)? })
     }
 }
@@ -90,8 +92,8 @@ impl BoundVariant {
 impl fmt::Display for BoundVariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tagged { checksum, tag } => write!(f, "1 variant {checksum:08x} {tag}"),
-            Self::Untagged { names, required } => write!(f, "1 untagged {names:08x} {required:08x}"),
+            Self::Tagged { checksum, tag } => write!(f, "variant {checksum:08x} {tag}"),
+            Self::Untagged { names, required } => write!(f, "untagged {names:08x} {required:08x}"),
         }
     }
 }
@@ -115,7 +117,11 @@ impl Binding {
         if text == WHOLE_LIST {
             return Some(Self::Whole);
         }
-        text.split('\n').map(BoundVariant::parse).collect::<Option<_>>().map(Self::Variants)
+        let variants = match text.strip_prefix("2 variants\n") {
+            Some(lines) => lines.split('\n').map(BoundVariant::parse).collect::<Option<_>>()?,
+            None => vec![BoundVariant::parse(text.strip_prefix("1 ")?)?],
+        };
+        Some(Self::Variants(variants))
     }
 }
 
@@ -128,7 +134,11 @@ impl fmt::Display for Binding {
                 items.iter().try_for_each(|(number, checksum)| write!(f, " {number}:{checksum:08x}"))
             }
             Self::Variants(variants) => {
-                f.write_str(&Vec::from_iter(variants.iter().map(ToString::to_string)).join("\n"))
+                if let [tagged @ BoundVariant::Tagged { .. }] = &variants[..] {
+                    return write!(f, "1 {tagged}");
+                }
+                f.write_str("2 variants")?;
+                variants.iter().try_for_each(|variant| write!(f, "\n{variant}"))
             }
         }
     }

@@ -127,7 +127,8 @@ fn decode_children<'a>(
 fn is_bookkeeping(name: &str, shape: Shape<'_>) -> bool {
     match (name, shape) {
         (BINDING_NAME, Shape::Text(text)) => {
-            text == WHOLE_LIST.as_bytes() || text.starts_with(b"1 items") || text.starts_with(b"1 variant ")
+            let starts = ["1 items", "1 variant ", "2 variants\n"];
+            text == WHOLE_LIST.as_bytes() || starts.iter().any(|start| text.starts_with(start.as_bytes()))
         }
         (SECRET_MARKS_NAME, Shape::EmptyValues) | (OWN_VALUE, _) => true,
         (queues::MARK_NAME, Shape::Text(text)) => text == queues::MARK_VALUE.as_bytes(),

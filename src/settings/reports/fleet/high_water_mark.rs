@@ -41,7 +41,7 @@ pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
 /// Raises the mark of `dir` to the state at the index `applied`, unless it is already at least as high.
 ///
 /// Also returns `Ok` without writing if `dir` is not known to have existed, its path is too long, or there
-/// are too many marks. Fails with [`Error::Busy`] if concurrent writes defeat every attempt.
+/// are too many marks. Fails with [`Error::Contended`] if concurrent writes defeat every attempt.
 pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<(), Error> {
     for _ in 0..ATTEMPTS_MAX {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
@@ -54,7 +54,7 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
             result => return result.map(drop),
         }
     }
-    Err(Error::Busy)
+    Err(Error::Contended)
 }
 
 /// Like [`raise`], but does not wait or retry. Returns `None` if the mark is already high enough, or if

@@ -365,6 +365,21 @@ fn a_new_variant_does_not_get_the_unknown_keys_of_the_old_one() {
 }
 
 #[test]
+fn a_new_variant_copies_no_variable_to_the_store() {
+    fn check<B: Backend>(dir: &str, variable: &str) {
+        let store = any_store();
+        store.txn().write("/app", &B::disk(None)).set(format!("{dir}/comment"), "old").commit().unwrap();
+        let settings = store.settings::<B>("/app").environment("APP").variables([(variable, "hunter2")]);
+        let live = settings.start().wait().unwrap();
+        live.update(|backend| *backend = B::remote(Some("hunter2"))).wait().unwrap();
+        assert_eq!(B::clone(&live.load()), B::remote(Some("hunter2")));
+        assert!(store.get(format!("{dir}/token")).is_err());
+    }
+    check::<Internal>("/app", "APP__TOKEN");
+    check::<Adjacent>("/app/with", "APP__WITH__TOKEN");
+}
+
+#[test]
 fn another_variant_of_a_flattened_enum_leaves_its_neighbors_alone() {
     fn check<B: Backend>(places: &[Places]) {
         for (old, new) in changes::<B>() {
