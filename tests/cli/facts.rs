@@ -324,6 +324,27 @@ fn a_flat_file_and_a_file_of_entries_carry_their_secrets() {
 }
 
 #[test]
+fn a_variable_that_repeats_a_secret_is_masked() {
+    let site = with_secrets();
+    for password in ["hunter1", "hunter5"] {
+        let file = format!(
+            "APP__PASSWORD={password}\nAPP__URL=db://amy:${{APP__PASSWORD}}@h\nAPP__USER=at-$APP__URL\n"
+        );
+        assert_masked(&site.good_with("import --yes --format env --env-prefix APP /all/app -", &file));
+        site.masks("tree /all/app");
+    }
+}
+
+#[test]
+fn a_secret_variable_stays_masked_under_the_stored_spelling_of_its_name() {
+    let site = with_secrets();
+    let file = site.good("export --format env --env-prefix APP /all/app");
+    site.store.set("/copy/Password", "none").unwrap();
+    assert_masked(&site.good_with("import --yes --format env --env-prefix APP /copy -", &file));
+    site.masks("tree /copy");
+}
+
+#[test]
 fn a_write_over_a_copied_secret_shows_no_value() {
     let site = with_secrets();
     site.good_with("import --yes /copy -", &site.good("export /all/app"));

@@ -401,7 +401,7 @@ impl<'a> EditedDirectory<'a> {
         let rules = ImportRules { prune: true, settings, lists, index, ..ImportRules::default() };
         let mut plan =
             ImportPlan::new(&self.key, before.as_ref(), wanted, rules).map_err(CommandFailure::plain)?;
-        plan.keep_secrets(&BTreeSet::new(), self.before.as_ref(), &outline);
+        plan.keep_secrets(&BTreeSet::new(), &[], self.before.as_ref(), &outline);
         if transactions(&plan.steps, ApplyOptions { one_by_one: false, with_hidden: false }) > 1 {
             return Err(CommandFailure::plain(
                 "the changes do not fit into one transaction; save the text with `spinney import --prune`",

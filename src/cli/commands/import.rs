@@ -18,7 +18,7 @@ use crate::cli::transfer::apply::{
     ApplyOptions, IndexChange, apply, check, reason_for_transactions, transactions,
 };
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
-use crate::cli::transfer::document::{Children, Document, below, name};
+use crate::cli::transfer::document::{Children, Document, Expansion, below, name};
 use crate::cli::transfer::formats::{self, FileContent, Incompleteness, Metadata, Selection};
 use crate::cli::transfer::plan::{
     ImportPlan, ImportRules, RemainingTtls, follow_moves, left_behind, show_left_behind,
@@ -47,6 +47,8 @@ pub(super) struct ImportSource {
     pub(super) index: Option<u64>,
     /// The keys that the file writes as lists.
     pub(super) lists: BTreeSet<String>,
+    /// The values that repeat other values of the file.
+    pub(super) expansions: Vec<Expansion>,
     /// The keys that the file sets to `null`.
     pub(super) nulls: BTreeSet<String>,
     /// Notes to print before the changes.
@@ -103,6 +105,7 @@ fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandF
         scope,
         has_variable_names,
         secrets,
+        expansions,
     } = content;
     let complete = import.mode.complete;
     let file = shown(&import.file);
@@ -153,6 +156,7 @@ fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandF
         omitted,
         renewed,
         secrets: secrets.iter().map(|path| absolute(&key, path)).collect(),
+        expansions,
         adapts_names,
         hidden_twin,
         has_entries: import.entries,
@@ -184,6 +188,7 @@ pub(super) fn import_source(
         omitted,
         renewed,
         mut secrets,
+        expansions,
         adapts_names,
         hidden_twin,
         has_entries,
@@ -198,11 +203,11 @@ pub(super) fn import_source(
     // Read the stored keys, and adjust both sides so that they can be compared name by name.
     let StoredSubtree { node: mut current, index, has_hidden } = backend.read(key, true)?;
     if let Some(current) = &mut current {
+        let mut keys = FileKeys { nulls: &mut nulls, lists: &mut lists, secrets: &mut secrets };
         if adapts_names {
-            formats::adapt_variables(&mut wanted, current);
+            formats::adapt_variables(&mut wanted, current, &mut keys);
         }
         if let Some(hidden_twin) = hidden_twin {
-            let mut keys = FileKeys { nulls: &mut nulls, lists: &mut lists, secrets: &mut secrets };
             twins::follow(&mut wanted, current, hidden_twin, &mut keys)
                 .map_err(|reason| CommandFailure::plain(format_args!("nothing was changed: {reason}")))?;
         }
@@ -236,7 +241,7 @@ pub(super) fn import_source(
         index,
     };
     let mut plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
-    plan.keep_secrets(&secrets, current.as_ref(), &outline);
+    plan.keep_secrets(&secrets, &expansions, current.as_ref(), &outline);
     losses.extend(plan.losses());
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.

@@ -24,6 +24,14 @@ pub enum Document {
     Directory(BTreeMap<String, Self>),
 }
 
+/// A value of a file that repeats the values of earlier lines, as `postgres://u:${PASSWORD}@h` does.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Expansion {
+    pub(crate) value: String,
+    /// The repeated values.
+    pub(crate) parts: Vec<String>,
+}
+
 /// An error in parsing or formatting a file, with the key that caused it, if any.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FormatError {

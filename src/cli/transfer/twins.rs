@@ -108,7 +108,7 @@ fn ambiguous(key: &str) -> String {
 
 impl FileKeys<'_> {
     /// Moves the keys at and below `from` to `to`.
-    fn rename(&mut self, from: &str, to: &str) {
+    pub(super) fn rename(&mut self, from: &str, to: &str) {
         let directory = below(from, "");
         for keys in [&mut *self.nulls, &mut *self.lists, &mut *self.secrets] {
             let moved = Vec::from_iter(keys.extract_if(.., |key| key == from || key.starts_with(&directory)));

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use super::names::{Shape, Spelling};
 use super::{FileContent, has_windows_path, text_of, variables};
 use crate::cli::terminal;
-use crate::cli::transfer::document::{Children, Document, FormatError, add};
+use crate::cli::transfer::document::{Children, Document, Expansion, FormatError, add};
 use crate::typed::convert::names::decode;
 
 const REFERENCE_ERROR: &str = "the value has a reference other than ${NAME} or $NAME for a name in an earlier line; write \
@@ -24,7 +24,8 @@ const HASH_PREFIX_BYTES_MAX: usize = 256;
 /// Parses a `.env` file. If a prefix is given, either as `prefix` or in a comment that `export` wrote,
 /// `PREFIX__DB__URL` becomes the key `db/url`. Otherwise, each variable becomes a key of the same name.
 pub(super) fn read(text: &str, prefix: Option<&str>, spelling: Spelling) -> Result<FileContent, FormatError> {
-    let pairs = assignments(text)?;
+    let mut expansions = Vec::new();
+    let pairs = assignments(text, &mut expansions)?;
     let prefix = prefix.or_else(|| variables::from_comments(text));
     let recorded = variables::recorded_keys(text);
     let (children, notes) = match prefix {
@@ -32,7 +33,13 @@ pub(super) fn read(text: &str, prefix: Option<&str>, spelling: Spelling) -> Resu
         None => flat_keys(pairs, &recorded, spelling)?,
     };
     let document = if children.is_empty() { None } else { Some(Document::Directory(children)) };
-    Ok(FileContent { document, notes, has_variable_names: prefix.is_some(), ..FileContent::default() })
+    Ok(FileContent {
+        document,
+        notes,
+        expansions,
+        has_variable_names: prefix.is_some(),
+        ..FileContent::default()
+    })
 }
 
 /// Turns each variable into a key of the same name. Also returns a note that suggests `--env-prefix` if a
@@ -59,8 +66,9 @@ fn flat_keys(
     Ok((children, note.into_iter().collect()))
 }
 
-/// Returns the name and the value of each `NAME=value`. A quoted value may span several lines.
-fn assignments(text: &str) -> Result<Vec<(String, String)>, FormatError> {
+/// Returns the name and the value of each `NAME=value`. A quoted value may span several lines. Each value with references
+/// is added to `expansions`.
+fn assignments(text: &str, expansions: &mut Vec<Expansion>) -> Result<Vec<(String, String)>, FormatError> {
     let line_at = |offset: usize| text[..offset].matches('\n').count() + 1;
     let mut assignments: Vec<(String, String)> = Vec::new();
     // For each name, its offset in `text` and its position in `assignments`.
@@ -95,9 +103,13 @@ fn assignments(text: &str) -> Result<Vec<(String, String)>, FormatError> {
 
         let earlier =
             |name: &str| first_lines.get(name).map(|&(_, position)| assignments[position].1.as_str());
-        let mut references = References { earlier: &earlier, repeated_bytes: &mut repeated_bytes };
+        let mut references =
+            References { earlier: &earlier, repeated_bytes: &mut repeated_bytes, parts: Vec::new() };
         let ParsedValue { value, after } = parse_value(value, &mut references).map_err(failed)?;
         rest = after;
+        if !references.parts.is_empty() {
+            expansions.push(Expansion { value: value.clone(), parts: references.parts });
+        }
         match first_lines.get(name) {
             None => {
                 first_lines.insert(name, (at, assignments.len()));
@@ -205,6 +217,8 @@ struct References<'a, 'v> {
     earlier: &'a dyn Fn(&str) -> Option<&'v str>,
     /// The size of all replacements in the file so far.
     repeated_bytes: &'a mut usize,
+    /// The replacements in the current value.
+    parts: Vec<String>,
 }
 
 impl References<'_, '_> {
@@ -224,6 +238,7 @@ impl References<'_, '_> {
                 return Err("the references in the file repeat more than 64 MiB; use fewer");
             }
             value.push_str(earlier);
+            self.parts.extend((!earlier.is_empty()).then(|| earlier.to_owned()));
             return Ok(name.len() + if has_braces { "${}".len() } else { "$".len() });
         }
 

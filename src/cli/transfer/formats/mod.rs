@@ -36,7 +36,7 @@ use std::path::Path;
 
 use serde::{Serialize, Serializer};
 
-use super::document::{Children, Document, FormatError, in_order};
+use super::document::{Children, Document, Expansion, FormatError, in_order};
 use crate::cli::args::TextFormat;
 use crate::cli::output::count;
 use crate::cli::terminal::list;
@@ -67,6 +67,8 @@ pub(crate) struct FileContent {
     pub(crate) lists: BTreeSet<String>,
     /// The paths of the values that the file marks as secret.
     pub(crate) secrets: BTreeSet<String>,
+    /// The values that repeat other values of the file, in the order of the file.
+    pub(crate) expansions: Vec<Expansion>,
     /// Set if the file shows signs of being incomplete.
     pub(crate) incompleteness: Option<Incompleteness>,
     /// If the file is a dump of only one key or subdirectory within the import's target directory, this is

@@ -18,9 +18,10 @@ use super::{Metadata, text_of};
 use crate::base::model::key::Key;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
-use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
+use crate::cli::transfer::document::{Children, Document, FormatError, add, below, name};
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
+use crate::cli::transfer::twins::FileKeys;
 use crate::settings::variable_key;
 use crate::typed::convert::names::{decode, variable_part};
 use crate::typed::write::BINDING_NAME;
@@ -223,7 +224,7 @@ pub(super) fn keys(
 /// A key takes the spelling of the existing key that it matches, so that `maxconns` updates `maxConns`.
 /// Existing empty values and directories are added to `wanted`, because variables cannot express them and
 /// `--prune` would otherwise remove them.
-pub(crate) fn adapt(wanted: &mut Document, current: &StoredNode) {
+pub(crate) fn adapt(wanted: &mut Document, current: &StoredNode, keys: &mut FileKeys<'_>) {
     let (Document::Directory(wanted), StoredContent::Directory(nodes)) = (wanted, &current.content) else {
         return;
     };
@@ -243,12 +244,13 @@ pub(crate) fn adapt(wanted: &mut Document, current: &StoredNode) {
             && let Some(name_in_file) = unmatched.remove(&variable_part(name))
         {
             child = wanted.remove(&name_in_file);
+            keys.rename(&below(&current.key, &name_in_file), &node.key);
         }
         if child.is_none() && name != BINDING_NAME && !(current.is_queue() && queues::is_part(name)) {
             child = empty_content(node);
         }
         if let Some(mut child) = child {
-            adapt(&mut child, node);
+            adapt(&mut child, node, keys);
             wanted.insert(name.to_owned(), child);
         }
     }

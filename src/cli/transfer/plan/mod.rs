@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use anstyle::AnsiColor;
 
-use super::document::{self, Children, Document, below, name};
+use super::document::{self, Children, Document, Expansion, below, name};
 use super::queues;
 use super::stored::{StoredContent, StoredNode};
 use crate::base::model::key::{Key, SECRET_MARKS_NAME};
@@ -215,10 +215,12 @@ impl ImportPlan {
     }
 
     /// Keeps masked values masked. A change is secret if the file marks its key or its table's field, if it replaces a secret, or
-    /// if it writes a value that is masked somewhere in `stored`, as the rename of a key does.
+    /// if it writes a value that is masked somewhere in `stored`, as the rename of a key does. One of the `expansions` is secret
+    /// if a part of it is.
     pub(crate) fn keep_secrets(
         &mut self,
         marked: &BTreeSet<String>,
+        expansions: &[Expansion],
         stored: Option<&StoredNode>,
         outline: &Outline,
     ) {
@@ -242,6 +244,23 @@ impl ImportPlan {
                 || !marks.is_empty() && secret_marks::is_marked(&step.key, |mark| marks.contains(mark));
             let has_masked_value = step.after.as_deref().is_some_and(|value| values.contains(value));
             step.is_secret = is_marked || keys.contains(&step.key) || has_masked_value;
+        }
+        if expansions.is_empty() {
+            return;
+        }
+
+        let masked = self.steps.iter().filter(|step| step.is_secret || outline.is_secret(&step.key));
+        let written = BTreeSet::from_iter(masked.filter_map(|step| step.after.as_deref()));
+        let mut with_secret = BTreeSet::new();
+        for Expansion { value, parts } in expansions {
+            let sets = [&values, &written, &with_secret];
+            if parts.iter().any(|part| sets.iter().any(|set| set.contains(part.as_bytes()))) {
+                with_secret.insert(value.as_bytes());
+            }
+        }
+        let with_secret = BTreeSet::from_iter(with_secret.into_iter().map(<[u8]>::to_vec));
+        for step in &mut self.steps {
+            step.is_secret |= step.after.as_deref().is_some_and(|value| with_secret.contains(value));
         }
     }
 
