@@ -203,6 +203,8 @@ pub enum Error {
     /// Too many writes are waiting. Nothing was changed: try again later.
     Busy,
     /// Other writers have kept changing the keys that the call depends on. Nothing was changed: try again later.
+    ///
+    /// If a member runs the call for a mirror, as for a revert, the mirror gets [`Error::Busy`].
     Contended,
     /// The store should get no requests at present. [`Store::ready`](crate::Store::ready) returns this.
     NotReady {

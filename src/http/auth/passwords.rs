@@ -151,7 +151,8 @@ impl Passwords {
             let user = stored.user.to_owned();
             let cache = Arc::clone(&self.cache);
             self.run_blocking(move || {
-                let is_correct = matches_hash(&password, &hash) == Some(true);
+                // A lack of memory must not be remembered as a wrong password.
+                let Some(is_correct) = matches_hash(&password, &hash) else { return false };
                 // Cache the result on the hashing thread, which keeps running if the request is cancelled.
                 // When the queue is long, many clients time out just as they reach its head, and their
                 // retries then find the result.
@@ -236,7 +237,7 @@ fn new_hash(password: &[u8]) -> Option<String> {
     Some(hash.to_string())
 }
 
-/// Whether `password` has the PHC string `hash`. Returns `None` if that string is invalid.
+/// Whether `password` has the PHC string `hash`. Returns `None` if that string is invalid, or memory is lacking.
 fn matches_hash(password: &[u8], hash: &str) -> Option<bool> {
     let hash = PasswordHash::new(hash).ok()?;
     let algorithm = Algorithm::try_from(hash.algorithm.as_str()).ok()?;

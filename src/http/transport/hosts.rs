@@ -14,7 +14,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use axum::http::header::{CONTENT_TYPE, HOST, HeaderName, UPGRADE};
+use axum::http::header::{CONTENT_TYPE, HOST, HeaderName, TE, UPGRADE};
 use axum::http::{Request, StatusCode, Version};
 
 use super::response::{self, ApiResponse};
@@ -145,8 +145,10 @@ fn cannot_be_from_page<B>(request: &Request<B>) -> bool {
     let has = |name, start: &[u8]| {
         request.headers().get(name).is_some_and(|value| value.as_bytes().starts_with(start))
     };
-    // Browsers speak HTTP/2 only over TLS.
-    let is_grpc = request.version() == Version::HTTP_2 && has(CONTENT_TYPE, b"application/grpc");
+    // Browsers speak HTTP/2 only over TLS, but a proxy may translate their requests. They let no page set `TE`.
+    let is_grpc = request.version() == Version::HTTP_2
+        && has(CONTENT_TYPE, b"application/grpc")
+        && has(TE, b"trailers");
     let is_mirror = has(UPGRADE, MIRROR_UPGRADE.as_bytes());
     is_grpc || is_mirror || request.headers().contains_key(HOST_CHECKED)
 }
