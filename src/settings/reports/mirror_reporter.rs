@@ -38,8 +38,11 @@ use crate::store::{Service, Store, block_on};
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The maximum number of summaries per round. Directories are served round-robin, so even a read-only user
-/// who sends reports about many directories causes at most 40 summary writes per second.
-const WRITES_PER_ROUND_MAX: usize = 8;
+/// who sends reports about many directories causes at most 75 writes per second, three for each summary.
+const WRITES_PER_ROUND_MAX: usize = 5;
+
+/// Names rarely change, so they are written with a summary only if they have, or have less than this time to live.
+const NAMES_TTL_MIN: Duration = REPORT_TTL.saturating_sub(Duration::from_secs(5));
 
 /// The maximum length of each text in a mirror's report: the directory's key, and the key and message of the
 /// error if the mirror refuses an edit.
@@ -442,9 +445,19 @@ fn put_summary(
     let transaction = store
         .txn()
         .put(&key, |put| put.value(summary.encode()).ttl(REPORT_TTL))
-        .put(MirrorCounts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(REPORT_TTL))
-        .put(MirrorNames::key(&key), |put| put.value(names).ttl(REPORT_TTL));
-    transaction.submit()
+        .put(MirrorCounts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(REPORT_TTL));
+
+    let names_key = MirrorNames::key(&key);
+    let view = store.view();
+    let are_stored = view
+        .get(&names_key)
+        .is_ok_and(|stored| stored.value() == names && stored.ttl_at(store.now()) >= Some(NAMES_TTL_MIN));
+    if are_stored {
+        // An earlier write with an unknown outcome may still replace them.
+        transaction.check_unchanged(&names_key, &view).submit()
+    } else {
+        transaction.put(names_key, |put| put.value(names).ttl(REPORT_TTL)).submit()
+    }
 }
 
 fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<Change>>> {

@@ -163,12 +163,9 @@ impl MirrorNames {
         if bytes.len() <= bytes_max { bytes } else { codec::encode(&(NAMES_FORMAT, Self::default())) }
     }
 
-    /// Reads the names that were written together with `counts`. A member of 0.11 writes none.
+    /// Reads the names that belong to `counts`. A member of 0.11 writes none.
     fn read(view: &View, counts: &Node) -> Option<Self> {
         let node = view.get(Self::key(counts.key().strip_suffix(COUNTS_SUFFIX)?)).ok()?;
-        if node.modified() < counts.modified() {
-            return None;
-        }
         codec::decode(node.value().strip_prefix(&[NAMES_FORMAT])?).ok()
     }
 }

@@ -130,9 +130,9 @@ fn reports_cause_few_writes_and_leave_no_summary_behind() {
     let last = (0..100).map(|port| member.store.set("/app/port", port).unwrap().index()).max().unwrap();
     wait_until("all are counted", || mirrors(&apps[0]) == 10);
     apps[0].applied(last).wait().unwrap();
-    // Each round writes the summary, the counts and the mark.
+    // Each round writes the summary, the counts and the mark, and the names while mirrors join.
     let writes = member.store.index().get() - before.get() - 100;
-    assert!(u128::from(writes) <= 3 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
+    assert!(u128::from(writes) <= 4 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
 
     drop(stores);
     wait_until("nothing is left", || member.store.list("/_spinney/settings").unwrap().is_empty());
@@ -259,8 +259,8 @@ fn the_summaries_of_many_directories_take_turns() {
         member.store.list("/_spinney/settings").is_ok_and(|dirs| dirs.len() == 30)
     });
     let writes = member.store.index().get() - before.get();
-    // Each round writes the summaries and the counts of eight directories.
-    assert!(u128::from(writes) <= 2 * 8 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
+    // Each round writes the summaries, the counts and the names of five directories.
+    assert!(u128::from(writes) <= 3 * 5 * (1 + (now() - started).as_millis() / 200), "{writes} writes");
 }
 
 #[test]
