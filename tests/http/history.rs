@@ -271,7 +271,7 @@ fn the_state_of_settings_has_no_values() {
     store.set("/app/password", "hunter2").unwrap();
     type App = std::collections::BTreeMap<String, spinney::settings::Secret<u32>>;
     let (_server, address) = serve(&store);
-    let none = json!({"members": [], "keys": {}, "unknown": {}, "unknown_local": [], "unreported": [], "is_truncated": false});
+    let none = json!({"members": [], "replicas": [], "keys": {}, "unknown": {}, "unknown_local": [], "unreported": [], "is_truncated": false});
     assert_eq!(call(address, "GET", "/spinney/v1/settings/app"), (200, none));
     let good = store.set("/app/password", "3141592653").unwrap().index();
     let _settings = store.settings::<App>("/app").guard().start().wait().unwrap();

@@ -73,7 +73,7 @@ fn a_copy_that_could_not_be_saved_again_waits_for_its_mirrors_to_return() {
     let expires = || store.get(format!("/_spinney/copies/%2Fa/{kept}")).unwrap().deadline().is_some();
 
     copies::discard(&store, &dir(), kept);
-    store.put("/other").submit().wait().unwrap();
+    store.put("/other").value(1).submit().wait().unwrap();
     assert!(expires());
     copies::save(&store, &dir(), &DirectoryHistory::default(), kept).unwrap();
     assert!(!expires());
