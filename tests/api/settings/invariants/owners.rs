@@ -101,8 +101,13 @@ fn check_map<T: Item>(seed: u64, mark: Mark) {
 
     let found = |name: &String| mark.of(&store.get(format!("{DIR}/{name}")).unwrap());
     for (name, row) in &after {
-        // Nothing tells a change of one field from a copy of an entry that has the same other fields.
-        if let Some(old) = before.get(name).filter(|old| steps.len() > 1 && old.distance(row) == 1) {
+        // Nothing tells a change of one field from a copy of an entry that has the same other fields. Nor does anything
+        // tell a change of several fields from a new value, if the old value is nowhere else.
+        let is_edit_in_place = |old: &&Row| {
+            let is_new = before.values().all(|other| other.origin != row.origin);
+            old.distance(row) == 1 || (is_new && after.values().all(|other| other.origin != old.origin))
+        };
+        if let Some(old) = before.get(name).filter(|old| steps.len() > 1 && is_edit_in_place(old)) {
             assert_eq!(found(name).as_ref(), marks.get(&old.origin), "{name}: {context}");
             continue;
         }
