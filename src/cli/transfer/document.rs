@@ -187,7 +187,9 @@ pub(crate) fn check_level(level: usize) -> Result<(), FormatError> {
 
 pub(crate) fn check_name(name: &str) -> Result<(), FormatError> {
     let reason = match name {
-        "" => "a name is empty, or has an empty part between slashes",
+        "" => {
+            "a name is empty, or has an empty part between slashes; at the top level, a name with a slash is a path"
+        }
         "." | ".." => "is not allowed as a name",
         _ if name.contains('\0') => "has a NUL character, which is not allowed in a name",
         _ => return Ok(()),

@@ -53,7 +53,7 @@ pub(crate) enum Command {
     Rmdir(Rmdir),
     /// Create a directory; fails if it exists
     Mkdir(Directory),
-    /// Create a directory, or replace a key with a directory
+    /// Create a directory, or replace an empty key with one
     Setdir(Directory),
     /// Change the TTL of a directory
     Updatedir(Directory),
