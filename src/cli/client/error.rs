@@ -42,6 +42,8 @@ pub(crate) enum ClientError {
         why: Option<String>,
         /// See [`Response::is_left_behind`].
         is_left_behind: bool,
+        /// See [`Response::is_not_applied`].
+        is_not_applied: bool,
     },
     /// Writing a downloaded response to the local file failed.
     FileWrite(io::Error),
@@ -103,6 +105,7 @@ impl ClientError {
             status: response.status,
             why: why.filter(|why| !why.is_empty()),
             is_left_behind: response.is_left_behind,
+            is_not_applied: response.is_not_applied,
         }
     }
 
@@ -154,7 +157,9 @@ impl ClientError {
             }
             Self::Refused(refusal) => refusal.code == 300,
             Self::Deadline | Self::HeaderTimeout { .. } => true,
-            Self::Server { .. } => self.lack_of_space().is_none() && !self.is_unexecuted(),
+            Self::Server { is_not_applied, .. } => {
+                !is_not_applied && self.lack_of_space().is_none() && !self.is_unexecuted()
+            }
             _ => false,
         }
     }

@@ -49,6 +49,8 @@ pub(crate) struct Response {
     pub(super) cluster_id: Option<HeaderValue>,
     /// True if the member has refused the request without executing it, because its disk is full or stalled.
     pub(super) is_left_behind: bool,
+    /// True if the member says that it has certainly not made the change, although the status leaves that open.
+    pub(super) is_not_applied: bool,
     /// For a write, whether it changed an application's settings. `None` if the server did not say.
     pub(super) hint: Option<VerdictHint>,
     pub(crate) body: Vec<u8>,

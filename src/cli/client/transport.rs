@@ -460,6 +460,7 @@ fn to_response(status: StatusCode, headers: &HeaderMap, body: Vec<u8>) -> Respon
         status: status.as_u16(),
         index: index_of(headers),
         cluster_id: headers.get("x-etcd-cluster-id").cloned(),
+        is_not_applied: headers.contains_key("x-spinney-not-applied"),
         is_left_behind: headers.get(X_SPINNEY_LEFT_BEHIND).is_some_and(|value| value == "true"),
         hint: VerdictHint::parse(headers),
         body,

@@ -10,6 +10,7 @@ pub(crate) type ApiResponse = Response<Body>;
 
 pub(crate) const X_ETCD_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(crate) const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
+pub(crate) const X_SPINNEY_NOT_APPLIED: HeaderName = HeaderName::from_static("x-spinney-not-applied");
 pub(crate) const X_SPINNEY_LEFT_BEHIND: HeaderName = HeaderName::from_static("x-spinney-left-behind");
 pub(crate) const X_ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 pub(crate) const X_RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use serde::Deserialize;
@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
 use crate::http::transport::own_thread::SpawnError;
-use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_SPINNEY_NOT_APPLIED};
 use crate::store::Store;
 
 /// Returns the error message for a membership change in a store without a cluster.
@@ -271,7 +271,14 @@ fn error_response(error: &Error, member: MemberId) -> ApiResponse {
         Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, not_a_cluster()),
         Error::Denied { reason: LeaderError::NoSuchMember } => no_such_member(member),
         Error::Denied { reason: LeaderError::Exists } => url_exists(),
-        error => response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        error => {
+            // As in etcd, a refusal has the same status as a change whose outcome is unknown.
+            let mut response = response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+            if matches!(error, Error::Denied { .. } | Error::NoLeader) {
+                response.headers_mut().insert(X_SPINNEY_NOT_APPLIED, HeaderValue::from_static("true"));
+            }
+            response
+        }
     }
 }
 
