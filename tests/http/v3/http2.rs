@@ -66,7 +66,7 @@ fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
 fn grpc_head(path: &str) -> Vec<u8> {
     // Browsers cannot send gRPC, so its host may be any.
     let target = [(":method", "POST"), (":scheme", "http"), (":authority", "other.example"), (":path", path)];
-    [fields(&target), fields(&[("content-type", "application/grpc")])].concat()
+    [fields(&target), fields(&[("content-type", "application/grpc"), ("te", "trailers")])].concat()
 }
 
 impl Connection {
