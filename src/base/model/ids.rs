@@ -1,6 +1,7 @@
 //! Ids, counters and timestamps. Each is a separate type, so that mixing two of them up is a compile error.
 
 use std::fmt;
+use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -89,7 +90,8 @@ number! {
     /// let store = spinney::Store::in_memory();
     /// let change = store.put("/lock").value("me").ttl(Duration::from_secs(30)).send()?;
     /// let deadline = change.node.deadline().expect("it has a TTL");
-    /// assert_eq!(deadline, change.time.after(Duration::from_secs(30)));
+    /// assert_eq!(deadline, change.time + Duration::from_secs(30));
+    /// assert_eq!(deadline - change.time, Duration::from_secs(30));
     /// println!("the lock expires at {deadline}");
     /// assert_eq!(spinney::Timestamp::from(SystemTime::from(deadline)), deadline);
     /// # Ok::<(), spinney::Error>(())
@@ -151,6 +153,45 @@ impl Timestamp {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// Adds whole milliseconds. Saturates at the maximum.
+impl Add<Duration> for Timestamp {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        self.after(duration)
+    }
+}
+
+impl AddAssign<Duration> for Timestamp {
+    fn add_assign(&mut self, duration: Duration) {
+        *self = self.after(duration);
+    }
+}
+
+/// Subtracts whole milliseconds. Saturates at the start of 1970.
+impl Sub<Duration> for Timestamp {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        self.before(duration)
+    }
+}
+
+impl SubAssign<Duration> for Timestamp {
+    fn sub_assign(&mut self, duration: Duration) {
+        *self = self.before(duration);
+    }
+}
+
+/// Returns the time from `earlier` to this one, or zero if `earlier` is later.
+impl Sub for Timestamp {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.since(earlier)
     }
 }
 
