@@ -3,7 +3,7 @@
 //!
 //! Time comes from the system, or in a test from the fake clock in [`simulated`]. A member of a
 //! `testing::Cluster` runs real threads, so it keeps the system's time, and [`ClockFaults`] only adds offsets
-//! and pauses.
+//! and pauses. A test can also advance the log time of a store in memory: see `standalone/test_clock.rs`.
 #![allow(clippy::disallowed_methods, reason = "all other files read the clock by this one")]
 
 #[cfg(feature = "testing")]
@@ -71,6 +71,11 @@ impl Clock {
     /// Returns the log time at which this clock has started.
     pub(crate) fn base(&self) -> Timestamp {
         self.base
+    }
+
+    /// Returns a clock whose log time is ahead by `duration`. Its wall clock and its monotonic clock are the same.
+    pub(super) fn ahead_by(self, duration: Duration) -> Self {
+        Self { base: self.base + duration, ..self }
     }
 
     /// Returns a clock that a test can skew or freeze through `faults`.

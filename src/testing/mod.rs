@@ -1,6 +1,8 @@
-//! Runs a cluster inside one process, so that you can test how your application behaves under faults.
+//! Tools for the tests of your application: a cluster with faults, and a clock that a test can advance.
 //!
-//! Start with [`Cluster`]. Its members are real stores with their own directories, sockets and threads.
+//! [`advance_time`] moves the time of a store in memory, so that TTLs, jobs and delayed tasks need no sleep.
+//!
+//! [`Cluster`] runs a cluster inside one process. Its members are real stores with their own directories, sockets and threads.
 //! Faults are injected into their disks, clocks and connections, so a test shows what your application does
 //! when its member is killed, partitioned, suspended or slow.
 //!
@@ -28,6 +30,7 @@ mod etcd;
 mod links;
 #[cfg(all(feature = "connect", feature = "http"))]
 mod mirrors;
+mod time;
 
 use std::fmt;
 use std::net::UdpSocket;
@@ -49,6 +52,7 @@ pub use etcd::Etcd;
 use links::Links;
 #[cfg(all(feature = "connect", feature = "http"))]
 pub use mirrors::Mirror;
+pub use time::advance_time;
 
 /// Fault injection for Spinney's own tests. It is not part of the API, and may change in any release.
 #[doc(hidden)]

@@ -29,6 +29,7 @@ mod subscriptions;
 mod support;
 mod tables;
 mod threads;
+mod time;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod tree_model;

@@ -128,7 +128,7 @@ impl Writer {
     /// Refreshes the time that is passed to the replica, and marks the writer as busy. The caller must call
     /// [`StandaloneEngine::drain_outputs`] afterwards, which marks it as idle again.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
-        let clock = &engine.shared.clock;
+        let clock = engine.log_clock();
         self.now = if self.replica.has_log() { clock.read() } else { clock.log_reading() };
         engine.published.mark_busy(self.now.running);
     }
@@ -175,6 +175,16 @@ impl StandaloneEngine {
         result
     }
 
+    /// Performs a write in a store without a log, and drops its result.
+    #[cfg(feature = "testing")]
+    pub(super) fn write_without_caller(&self, writer: &mut Writer, command: Command) {
+        self.write_batch(
+            writer,
+            iter::once(QueuedWrite { command, payload: Arc::default(), responder: None }),
+        );
+        writer.callers.inline_result = None;
+    }
+
     /// Writes `batch` with one fsync.
     pub(super) fn write_batch(&self, writer: &mut Writer, batch: impl ExactSizeIterator<Item = QueuedWrite>) {
         let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
@@ -214,7 +224,7 @@ impl StandaloneEngine {
     #[cfg(feature = "tracing")]
     fn trace_problems(&self, writer: &mut Writer) {
         let (_, mut problems) = self.log_status_of(writer);
-        let log_time = self.shared.clock.base().after(writer.now.running);
+        let log_time = self.log_clock().base().after(writer.now.running);
         problems.extend(self.shared.log_time_warning(log_time, writer.now.wall));
         writer.traced.trace(problems, writer.now.running);
     }
@@ -307,7 +317,7 @@ impl StandaloneEngine {
         if writer.replica.needs_retry() && self.retry_time().is_none() {
             let time = self.now().after(DISK_FULL_RETRY_INTERVAL);
             self.retry_at.store(time.get(), Ordering::Relaxed);
-            self.queue.set_timer(self.shared.clock.instant_of(time));
+            self.queue.set_timer(self.log_clock().instant_of(time));
         }
         self.published.mark_idle();
     }
@@ -619,6 +629,10 @@ impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: ReplicaOutput) {
         match output {
             ReplicaOutput::Response { token, response: CallerResponse::Written { result } } => {
+                #[cfg(feature = "testing")]
+                if let Ok(result) = &result {
+                    self.engine.note_held_files(result);
+                }
                 self.openers.extend(self.callers.respond(token, result.map_err(Error::from)));
             }
             output => self.outputs.push_back(output),
@@ -637,7 +651,7 @@ impl Outputs for StepOutputs<'_> {
             if let Err(error) = self.engine.start_worker() {
                 notices::print(format!("keys expire only with the next write: {}", explain(&error)));
             }
-            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(time));
+            self.engine.queue.set_timer(self.engine.log_clock().instant_of(time));
         }
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct JobDriver {
     /// The action that has to be carried out next.
     action: JobAction,
     started: Instant,
+    /// The store's time when the planner chose `action`.
+    planned_at: Timestamp,
     /// Ends a sleep when the record changes or the store closes.
     watch: Watch,
     /// The record as it was last read, or `None` if it was missing.
@@ -72,6 +74,7 @@ impl JobDriver {
             planner: Planner::new(job.schedule, span),
             action: JobAction::Read,
             started: Clock::instant(),
+            planned_at: Timestamp::default(),
             watch: job.store.watch(&job.record_key).signal().start()?,
             record: None,
             has_checked_directory: false,
@@ -145,8 +148,14 @@ impl JobDriver {
         self.advance(JobEvent::Failed);
     }
 
-    fn advance(&mut self, event: JobEvent) {
-        self.action = self.planner.step(event, Clock::since(self.started));
+    fn advance(&mut self, mut event: JobEvent) {
+        let (now, skipped) = self.job.store.engine().now_and_skipped();
+        let elapsed = Clock::since(self.started) + skipped.saturating_sub(self.job.skipped_before);
+        if let JobEvent::Read(reading) = &mut event {
+            reading.now = reading.now.max(now);
+        }
+        self.planned_at = now;
+        self.action = self.planner.step(event, elapsed);
         if !self.planner.needs_lock() {
             self.release();
         }
@@ -213,17 +222,21 @@ impl JobDriver {
         let text = self.record.as_ref().and_then(Node::text);
         Ok(JobEvent::Read(JobReading {
             done: text.and_then(|text| rfc3339::parse(text.trim())),
-            now: store.now().max(view.time()),
+            now: view.time(),
             cluster: store.engine().identity().cluster,
         }))
     }
 
     async fn sleep(&self, duration: Duration) -> Result<JobEvent, Error> {
-        let mut timer = pin!(self.job.store.engine().timers().sleep(duration));
+        // The store's time can jump ahead, and it can stand still. So the sleep ends as soon as either clock says so.
+        let engine = self.job.store.engine();
+        let mut timer = pin!(engine.timers().sleep(duration));
+        let mut store_timer = pin!(engine.sleep_until(self.planned_at + duration));
         let woken = poll_fn(|context| match self.watch.poll_recv(context) {
             Poll::Ready(Some(_)) => Poll::Ready(Ok(())),
             Poll::Ready(None) => Poll::Ready(Err(Error::Closed)),
-            Poll::Pending => timer.as_mut().poll(context),
+            Poll::Pending if let Poll::Ready(result) = timer.as_mut().poll(context) => Poll::Ready(result),
+            Poll::Pending => store_timer.as_mut().poll(context),
         });
 
         if let Err(error) = woken.await {

@@ -81,6 +81,9 @@ pub struct Job {
     ttl: Duration,
     holder: Vec<u8>,
     on_error: Option<ErrorCallback>,
+    /// By how much a test had advanced the store's time when the job was created. Later jumps count as time for which the
+    /// job has run, even if its thread or task has not started yet.
+    skipped_before: Duration,
 }
 
 impl Job {
@@ -98,8 +101,18 @@ impl Job {
         let record_key = key.join(queue::JOB_RECORD_NAME)?;
         store.txn().put(&key, |put| put.in_order()).into_command()?;
 
+        let (_, skipped_before) = store.engine().now_and_skipped();
         let store = store.clone();
-        Ok(Self { store, key, record_key, schedule, ttl: TTL_DEFAULT, holder: Vec::new(), on_error: None })
+        Ok(Self {
+            store,
+            key,
+            record_key,
+            schedule,
+            ttl: TTL_DEFAULT,
+            holder: Vec::new(),
+            on_error: None,
+            skipped_before,
+        })
     }
 
     /// Time after which another replica takes over from one that has crashed. Default: 10 s. It does not limit
