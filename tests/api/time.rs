@@ -255,6 +255,8 @@ mod advancing {
         advance_time(&store, YEAR).unwrap();
         assert!(store.get(lock.key()).is_ok());
         assert!(lock.is_held());
+        // The mirror has not learned the new time yet.
+        mirror.txn().check_held(&lock).set("/done", "").commit().unwrap();
     }
 
     #[track_caller]

@@ -312,7 +312,10 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         let deadline_after = self.context.store().engine().deadline_from_now();
         // The clocks always differ a little. This tolerates at most half of the mirror's `request_timeout`.
         let tolerance = Duration::from_millis(self.hello.timeout_ms);
-        let Some(left) = self.deadlines.time_left(deadline, self.read_clocks(), tolerance) else {
+        let reading = self.read_clocks();
+        // If a test has advanced the store's time, the mirror may not know that yet.
+        let (_, skipped) = self.context.store().engine().now_and_skipped();
+        let Some(left) = self.deadlines.time_left(deadline + skipped, reading, tolerance) else {
             // The member's log time has jumped far back. A new connection starts with a new clock.
             self.start_draining(None);
             return;
