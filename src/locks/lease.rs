@@ -15,6 +15,7 @@ use super::service::{self, StoreBackend};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::error::Error;
+use crate::state::tree::Transaction;
 use crate::state::watch::Watch;
 use crate::store::{IntoValue, Store, Waiter};
 
@@ -93,6 +94,12 @@ impl Lease {
     pub(super) async fn write(&self, target: Target, value: Vec<u8>) -> Result<Arc<Change>, Error> {
         self.check_write(&target, &value)?;
         Ok(self.0.handle()?.put(target, value).await?.expect("a put makes a change"))
+    }
+
+    /// Adds the conditions and operations of `claim` to the next put.
+    pub(super) fn attach(&self, claim: Transaction) -> Result<(), Error> {
+        self.0.handle()?.attach(claim);
+        Ok(())
     }
 
     /// Checks the key and value of a new registration, and writes them without waiting for the result.

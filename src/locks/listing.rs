@@ -7,6 +7,7 @@ use crate::base::collections::sort;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::node::contender::contender_id;
 use crate::state::tree::is_permanent;
 
 /// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
@@ -128,8 +129,7 @@ fn is_v3_contender(file: &Node) -> bool {
 /// Extracts the time at which a contender joined a lock's queue from the `value` of its key. Returns `None`
 /// if the id in that value contains no timestamp.
 fn joined_at(value: &[u8]) -> Option<Timestamp> {
-    let id = value.split(|byte| b" \n".contains(byte)).nth(1)?;
-    let id = u128::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?;
+    let id = contender_id(value)?;
     if id >> 108 != queue::ID_MARKER {
         return None;
     }

@@ -3,7 +3,6 @@
 //! | to | call | and hold a |
 //! | --- | --- | --- |
 //! | run a job once per period, on one replica of a service | [`Store::job`] | [`Job`] |
-//! | share tasks among workers, and finish each once | [`Store::queue`] | [`Claim`] |
 //! | run a task in one process at a time | [`Store::lock`] | [`Lock`] |
 //! | run a task in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
 //! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
@@ -12,7 +11,7 @@
 //! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
 //!
 //! All of these are built on keys with a TTL. One background thread per store renews the keys, and dropping a
-//! handle deletes its keys. If the process crashes, the keys expire.
+//! handle deletes its keys. If the process crashes, the keys expire. The claims of [a queue](crate::queue) are such keys, too.
 //!
 //! A *contender* is a caller that holds a lock or waits for it.
 //!
@@ -46,7 +45,7 @@
 
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
-//   Lock ── Election, Job, Queue (`tasks`)   Registration ── Announced
+//   Lock ── Election, Job, Worker            Registration ── Announced
 //     │        contenders: one queue of keys, /jobs/reindex/00000000000000000017, … (`queue`)
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
@@ -74,7 +73,7 @@ mod registration;
 mod renewer;
 mod service;
 mod sync_primitives;
-pub(crate) mod tasks;
+mod worker;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -85,15 +84,17 @@ pub use job::{Job, JobRun, Schedule};
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
-pub use tasks::{Claim, Queue};
+pub(crate) use worker::Worker;
 
 use crate::error::Error;
 #[doc(inline)]
 pub use crate::error::Loss;
+#[doc(no_inline)]
+pub use crate::queue::{Claim, Queue};
 use crate::store::{IntoValue, Store, Waiter, block_on, parse};
 
 /// TTL of locks and elections, unless the caller sets one.
-const TTL_DEFAULT: Duration = Duration::from_secs(10);
+pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// # Locks, jobs and registrations
 ///

@@ -308,6 +308,11 @@ impl<B: Backend> RenewerHandle<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
     }
 
+    /// See [`Input::Attach`].
+    pub(super) fn attach(&self, claim: Transaction) {
+        self.renewer.with_state(|state| state.step(&self.renewer.backend, Input::Attach(self.lease, claim)));
+    }
+
     /// Writes the key of a new registration. The background thread retries until the store accepts it.
     pub(super) fn announce(&self, key: Key, value: Vec<u8>) {
         self.renewer.with_own_writes(|state| {

@@ -9,6 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["cli"],
     &["testing", "store_url"],
     &["http"],
+    &["queue"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
     &["typed"],
     &["store"],
@@ -31,6 +32,8 @@ const DECLARATIONS: &[&str] =
 const EXCEPTIONS: &[(&str, &str)] = &[
     // A change contains nodes, and a node contains keys and indexes. Both modules are plain data.
     ("base/model/event.rs", "base::node"),
+    // Only a re-export, because `spinney::locks::Queue` is a public path.
+    ("locks/mod.rs", "queue"),
 ];
 
 /// Returns the innermost module of `LAYERS` that contains the item at `path`, and the number of its line.

@@ -38,6 +38,12 @@ pub(crate) fn decode_contender<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index
     Some((Index::new(token), LockMode::parse(mode)?, &bytes[end + 1..]))
 }
 
+/// Returns the random id in the value of a contender.
+pub(crate) fn contender_id(bytes: &[u8]) -> Option<u128> {
+    let id = bytes.split(|byte| b" \n".contains(byte)).nth(1)?;
+    u128::from_str_radix(str::from_utf8(id).ok()?, 16).ok()
+}
+
 impl LockMode {
     fn parse(text: &str) -> Option<Self> {
         match text {

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{Node, unrecorded};
 use crate::base::model::key;
 
-/// The directories of a queue. `locks/tasks/layout.rs` describes their content.
+/// The directories of a queue. `queue/layout.rs` describes their content.
 pub(crate) const TASKS_NAME: &str = "tasks";
 pub(crate) const TICKETS_NAME: &str = "order";
 pub(crate) const CLAIMS_NAME: &str = "claims";

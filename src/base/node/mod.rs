@@ -20,6 +20,7 @@ pub(crate) mod contender;
 pub(crate) mod list;
 pub(crate) mod meaning;
 mod metadata;
+pub(crate) mod ticket;
 pub(crate) mod unrecorded;
 
 use std::fmt;

@@ -34,7 +34,8 @@ pub enum LeaseKind {
     /// The single key of a process that holds or waits for a lock. On release, the directories that were
     /// created for the lock are deleted too, if they are empty.
     Contender,
-    /// Like `Contender`, for a worker of a queue. Its key may use the space that a full store reserves for claims.
+    /// The single key of a claim in a queue. It may use the space that a full store reserves for claims. Its directory stays,
+    /// because deleting that would cost each task another write.
     Worker,
     /// A single key that is written again if it expires or is deleted. If another client overwrites the key,
     /// the lease waits until that client's key is gone.
@@ -80,6 +81,8 @@ pub enum Input {
     Open(LeaseId, LeaseKind, Duration),
     /// Writes a key with this value, once the earlier puts of the lease are done.
     Put(LeaseId, CallId, Target, Vec<u8>),
+    /// Adds conditions and operations to the first put of a worker. They follow the put's own operation.
+    Attach(LeaseId, Transaction),
     /// Writes the key of a registration that was just opened, and retries until the store accepts it.
     Announce(LeaseId, Key, Vec<u8>),
     /// The caller of a put has stopped waiting. A put that was not sent yet is dropped.

@@ -165,6 +165,7 @@ impl Ledger {
                 self.lease_mut(lease).add_put(call, target, value, outputs);
                 lease
             }
+            Input::Attach(lease, claim) => return self.lease_mut(lease).attached = Some(claim),
             Input::Announce(lease, key, value) => {
                 if let Some(put) = self.lease_mut(lease).announce(key, value, now) {
                     self.send_alone(lease, put, outputs);

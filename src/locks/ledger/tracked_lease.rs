@@ -80,6 +80,8 @@ pub(super) struct TrackedLease {
     write: Option<SentWrite>,
     /// The puts that have not been sent yet, oldest first.
     queued_puts: VecDeque<LeasePut>,
+    /// See [`Input::Attach`](super::Input::Attach). It stays until the put has succeeded, because a put can be sent again.
+    pub(super) attached: Option<Transaction>,
     /// True if a write has ended with an unknown outcome, and none has succeeded since. That write may have
     /// been applied, so the modification indexes in `keys` may be stale.
     has_unknown_outcome: bool,
@@ -117,6 +119,7 @@ impl TrackedLease {
             was_renewal: false,
             write: None,
             queued_puts: VecDeque::new(),
+            attached: None,
             has_unknown_outcome: false,
             unknown_puts: VecDeque::new(),
             has_forgotten_put: false,
@@ -415,6 +418,10 @@ impl TrackedLease {
         let replaced = put.as_ref().and_then(|put| self.keys.get(put.key()?));
         if let Some(put) = &put {
             transaction.operations = operations::put(&put.target, &put.value, ttl);
+            if let Some(attached) = self.attached.clone() {
+                transaction.checks = attached.checks;
+                transaction.operations.extend(attached.operations);
+            }
         }
         // When the put rewrites a key of this lease, require that no other client has written it meanwhile.
         if let Some(node) = replaced {
@@ -450,6 +457,7 @@ impl TrackedLease {
 
         let SentWrite { put, start, renews_all, .. } = self.write.take().expect("a response follows a write");
         if put.is_some() {
+            self.attached = None;
             self.insert(changes[0].node.clone());
         }
         for Change { node, .. } in changes.iter().map(Arc::as_ref) {
@@ -738,7 +746,7 @@ impl TrackedLease {
 
     fn insert(&mut self, node: Node) {
         let key = node.key().clone();
-        if matches!(self.kind, LeaseKind::Contender | LeaseKind::Worker) {
+        if self.kind == LeaseKind::Contender {
             self.contender = Some(node.clone());
         }
         if !self.keys.contains_key(&key) {

@@ -21,8 +21,8 @@ use crate::typed::secret;
 pub(super) struct EntryCodec<T> {
     read: Arc<ReadEntry<T>>,
     write: Box<WriteEntry<T>>,
-    /// What the user can do about a value that this format cannot store.
-    advice: &'static str,
+    /// Whether the entries are tasks, about which errors give other advice.
+    pub(super) is_of_queue: bool,
     /// Whether entries are usually directories, for which a lookup in the index of files is a wasted cache miss.
     pub(super) writes_directories: bool,
 }
@@ -42,7 +42,7 @@ impl<T> EntryCodec<T> {
             write: Box::new(|key, value| {
                 ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
             }),
-            advice: "for values that do not fit one key per field, use `Store::table_with` and JSON",
+            is_of_queue: false,
             writes_directories: true,
         }
     }
@@ -84,8 +84,7 @@ impl<T> EntryCodec<T> {
         Self {
             read: Arc::new(move |node| read_entry(node).map_err(|error| without_secret(&store, node, error))),
             write: Box::new(move |key, value| write(key, value)),
-            advice: "change the value, or give `Store::table_with` a format that preserves it \
-                (for fractions, serde_json needs its feature `float_roundtrip`)",
+            is_of_queue: false,
             writes_directories: false,
         }
     }
@@ -113,7 +112,11 @@ impl<T: PartialEq> EntryCodec<T> {
     pub(super) fn verify_node(&self, value: &T, content: &Content, node: &Node) -> Result<(), Error> {
         let key = node.key();
         if content.existing().is_none() {
-            return Err(refused(key, "an entry cannot be `None`: use `Table::remove`"));
+            let reason = match self.is_of_queue {
+                true => "a task cannot be `None`: wrap it in a struct or an enum",
+                false => "an entry cannot be `None`: use `Table::remove`",
+            };
+            return Err(refused(key, reason));
         }
         let read = (self.read)(node).map_err(|error| self.with_advice(error))?;
         if read == *value {
@@ -133,9 +136,18 @@ impl<T: PartialEq> EntryCodec<T> {
 
     /// Turns an error of `read` or `write` into the refusal of a write.
     fn with_advice(&self, error: Error) -> Error {
+        let custom = if self.is_of_queue { "Store::queue_with" } else { "Store::table_with" };
+        let advice = if self.writes_directories {
+            format!("for values that do not fit one key per field, use `{custom}` and JSON")
+        } else {
+            format!(
+                "change the value, or give `{custom}` a format that preserves it \
+                (for fractions, serde_json needs its feature `float_roundtrip`)"
+            )
+        };
         match error {
             Error::Refused { key, reason } | Error::Unreadable { key, reason } => {
-                Error::Refused { key, reason: format!("{reason}; {}", self.advice) }
+                Error::Refused { key, reason: format!("{reason}; {advice}") }
             }
             error => error,
         }

@@ -65,7 +65,7 @@ pub(super) fn join(store: &Store, key: impl FnOnce() -> Result<Key, Error>) -> R
     joined.transpose()
 }
 
-pub(super) fn refuse_write(store: &Store) -> Result<(), Error> {
+pub(crate) fn refuse_write(store: &Store) -> Result<(), Error> {
     let reason = "a closure of `transact` or `update` can run several times, so it cannot start another write: \
                   use `txn.insert`, `txn.update`, `txn.remove` or `txn.push` in one `transact`";
     with_run(store, |_| Err(Error::InvalidRequest { reason })).unwrap_or(Ok(()))

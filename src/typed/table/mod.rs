@@ -66,6 +66,7 @@ use iter::EntryReader;
 use replacement::Expiry;
 
 pub use changes::{Changes, TableEvent};
+pub(crate) use current_run::refuse_write as refuse_write_in_transaction;
 pub use edit_result::EditResult;
 pub use iter::TableIter;
 pub use transact::Transact;
@@ -170,7 +171,8 @@ impl<T> Table<T> {
     }
 
     /// Returns this table as the one in which a queue keeps its tasks.
-    pub(crate) fn of_queue(self) -> Self {
+    pub(crate) fn of_queue(mut self) -> Self {
+        Arc::get_mut(&mut self.codec).expect("the table is new").is_of_queue = true;
         Self { role: Role::InQueue, ..self }
     }
 

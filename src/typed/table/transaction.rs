@@ -287,6 +287,27 @@ impl TableTransaction {
         self.add_operations(writes.into_operations()?)
     }
 
+    /// Adds the writes of a new entry, without making the transaction depend on its key.
+    pub(crate) fn insert_unchecked<T: PartialEq>(
+        &mut self,
+        table: &Table<T>,
+        name: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        let key = table.key(name)?;
+        let content = table.codec.encode(&key, value)?;
+        table.verify(&key, value, &content)?;
+        let writes = add_marks(table.store.txn(), &table.missing_marks(&content));
+        let entry = Replacement { key: &key, content: &content, expiry: table.expiry(), role: table.role };
+        self.add_unchecked(entry.add_to(writes, false)?)
+    }
+
+    /// Writes the file at `key`.
+    pub(crate) fn put_file(&mut self, key: &Key, value: String, role: Role) -> Result<(), Error> {
+        let writes = self.store.txn().put_key(key.clone(), |put| put.value(value).role(role));
+        self.add(key, KeyUse::Written(Expiry::Never), writes.into_operations()?)
+    }
+
     /// Removes the node at `key`, and returns it.
     pub(crate) fn take(&mut self, store: &Store, key: &Key) -> Result<Option<Node>, Error> {
         let node = self.read(store, key)?;
@@ -306,7 +327,7 @@ impl TableTransaction {
     }
 
     /// Returns the node at `key` after the writes so far, and makes the transaction depend on it.
-    fn read(&mut self, table_store: &Store, key: &Key) -> Result<Option<Node>, Error> {
+    pub(crate) fn read(&mut self, table_store: &Store, key: &Key) -> Result<Option<Node>, Error> {
         self.check_store(table_store)?;
 
         if key::nested_values(&self.unapplied, key).next().is_some() {

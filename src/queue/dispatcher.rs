@@ -1,0 +1,387 @@
+//! [`Dispatcher`]: runs the [`Matcher`] of one queue in one store, with a watch and two timers.
+//!
+//! The watch serves all workers of the queue. Its callback does not depend on any of them being polled. The timers are set only
+//! while a task is on its way to a worker, or a worker waits for a delayed task, so an idle queue wakes no thread.
+
+use std::collections::hash_map::RandomState;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::layout::{Layout, QueueView};
+use super::line::{Decoder, Line, Place};
+use super::matcher::{Call, Matcher};
+use super::returns::Returns;
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::node::Node;
+use crate::base::os::calls::host_name;
+use crate::base::problem::{ProblemKind, ProblemSlot, notices};
+use crate::engine::{SubmitMode, TimerHandle};
+use crate::error::Error;
+use crate::state::tree::{Purpose, Transaction};
+use crate::state::watch::Subscription;
+use crate::store::{Service, Store};
+
+/// The interval between calls of [`Matcher::tick`].
+const TICK: Duration = Duration::from_millis(500);
+
+/// Times are rounded down to milliseconds. An alarm is this much later, so that no delay comes out too short.
+const ROUNDING: Duration = Duration::from_millis(1);
+
+/// The dispatchers of a store, by their directories.
+///
+/// A dispatcher outlives its handles as long as its queue has tasks. A worker that opens the queue for each claim would
+/// otherwise index all tasks each time.
+#[derive(Default)]
+struct Dispatchers(Mutex<HashMap<String, Arc<Dispatcher>>>);
+
+impl Service for Dispatchers {
+    fn close(&self) {
+        let all = Vec::from_iter(self.0.lock().values().cloned());
+        all.iter().for_each(Dispatcher::close);
+    }
+}
+
+pub(super) struct Dispatcher {
+    /// A handle that does not keep the store open.
+    store: Store,
+    pub(super) layout: Layout,
+    /// `HOST:PID`, which tells operators who runs a task.
+    pub(super) worker_name: String,
+    pub(super) returns: Arc<Returns>,
+    calls: AtomicU64,
+    state: Mutex<DispatcherState>,
+    /// Started by the first claim.
+    subscription: Mutex<Option<Subscription>>,
+}
+
+struct DispatcherState {
+    matcher: Matcher,
+    is_closed: bool,
+    alarm: Option<(Timestamp, TimerHandle)>,
+    /// It is left to run out, because the timer thread would otherwise start for each task.
+    next_tick: Option<TimerHandle>,
+    unreadable_warning: Option<ProblemSlot>,
+    /// The contenders of the claims that this store's workers have received.
+    held: BTreeSet<Index>,
+    /// Those of `held` whose ticket another writer has changed. Deleting them lets their locks report the loss.
+    void: BTreeSet<Index>,
+}
+
+/// The state of a dispatcher, after its line has followed `queue`.
+struct Current<'a> {
+    state: MutexGuard<'a, DispatcherState>,
+    queue: QueueView,
+    now: Timestamp,
+}
+
+/// A task that is reserved for a call. Dropping it takes back the call's claim.
+pub(super) struct Reserved {
+    dispatcher: Arc<Dispatcher>,
+    call: Call,
+    place: Place,
+    /// The version of the queue in which the task was free.
+    pub(super) queue: QueueView,
+    pub(super) now: Timestamp,
+    is_ended: bool,
+}
+
+/// The callback of the watch. It is dropped when the store stops, and then closes the dispatcher.
+struct Listener(Weak<Dispatcher>);
+
+impl Dispatcher {
+    pub(super) fn of(store: &Store, layout: &Layout) -> Result<Arc<Self>, Error> {
+        store.engine().check_process()?;
+        let service = store.service(|| Ok(Dispatchers::default()))?;
+        let mut all = service.0.lock();
+        if let Some(running) = all.get(layout.dir.as_str()) {
+            return Ok(Arc::clone(running));
+        }
+
+        // Sweeping only when the map would grow keeps the cost per queue constant.
+        let mut unused = Vec::new();
+        if all.len() == all.capacity() {
+            let view = store.view();
+            let is_drained = |other: &Self| other.layout.view(view.root()).tasks_from(0).next().is_none();
+            unused.extend(all.extract_if(|_, other| Arc::strong_count(other) == 1 && is_drained(other)));
+            let count = all.len();
+            all.reserve(count);
+        }
+
+        let dispatcher = Arc::new(Self {
+            store: store.downgrade().upgrade_in_background().ok_or(Error::Closed)?,
+            layout: layout.clone(),
+            worker_name: format!("{}:{}", host_name().unwrap_or_default(), std::process::id()),
+            returns: Arc::default(),
+            calls: AtomicU64::new(0),
+            subscription: Mutex::new(None),
+            state: Mutex::new(DispatcherState {
+                matcher: Matcher::new(RandomState::new().hash_one(0)),
+                is_closed: false,
+                alarm: None,
+                next_tick: None,
+                unreadable_warning: None,
+                held: BTreeSet::new(),
+                void: BTreeSet::new(),
+            }),
+        });
+        all.insert(layout.dir.to_string(), Arc::clone(&dispatcher));
+        drop(all);
+        Ok(dispatcher)
+    }
+
+    /// Calls `read` with the line and the queue, at the same index.
+    pub(super) fn read<R>(&self, read: impl FnOnce(&Line, &QueueView) -> R) -> Result<R, Error> {
+        self.store.engine().check_process()?;
+        let current = self.current();
+        Ok(read(&current.state.matcher.line, &current.queue))
+    }
+
+    pub(super) fn new_call(self: &Arc<Self>, decoder: Decoder) -> Result<Call, Error> {
+        self.store.engine().check_process()?;
+        let mut subscription = self.subscription.lock();
+        if subscription.is_none() {
+            let watch = self.store.watch(&self.layout.dir).recursive().signal().start()?;
+            let listener = Listener(Arc::downgrade(self));
+            let started = watch.on_event(move |_| listener.on_change());
+            *subscription = Some(started.map_err(|source| Error::NoThread { source })?);
+        }
+        Ok(Call { number: self.calls.fetch_add(1, Ordering::Relaxed), decoder, stalls: 0 })
+    }
+
+    /// Reserves a task for `call`. If there is none, `waker` is woken when the call should ask again.
+    pub(super) fn reserve(
+        self: &Arc<Self>,
+        call: Call,
+        waker: Option<&Waker>,
+    ) -> Poll<Result<Reserved, Error>> {
+        // The view is taken under the lock, so the callback of any later change finds the waker.
+        let mut current = self.current();
+        if current.state.is_closed {
+            return Poll::Ready(Err(Error::Closed));
+        }
+        let Current { state, queue, now } = &mut current;
+        let place = state.matcher.reserve(call, *now);
+        let _former_waker = match waker {
+            Some(waker) if place.is_none() => state.matcher.sleep(call, waker.clone()),
+            _ => state.matcher.leave(call),
+        };
+        let reserved = place.map(|place| Reserved {
+            dispatcher: Arc::clone(self),
+            call,
+            place,
+            queue: queue.clone(),
+            now: *now,
+            is_ended: false,
+        });
+        self.dispatch(current);
+        reserved.map_or(Poll::Pending, |reserved| Poll::Ready(Ok(reserved)))
+    }
+
+    /// Forgets a call that no longer waits. If it was woken, the next one gets its task.
+    pub(super) fn leave(self: &Arc<Self>, call: Call) {
+        if self.is_usable() {
+            let mut current = self.current();
+            let _waker = current.state.matcher.leave(call);
+            self.dispatch(current);
+        }
+    }
+
+    /// Stops following the claim with this `contender`, and stores what becomes of its task.
+    pub(super) fn end_claim(&self, contender: Index, write: Option<Transaction>) {
+        if self.is_usable() {
+            let mut state = self.state.lock();
+            state.held.remove(&contender);
+            state.void.remove(&contender);
+            drop(state);
+            self.returns.send(&self.store, write, SubmitMode::Normal);
+        }
+    }
+
+    pub(super) fn forget_decoder(self: &Arc<Self>, decoder: Decoder) {
+        if self.is_usable() {
+            let mut current = self.current();
+            current.state.matcher.line.forget(decoder);
+            self.dispatch(current);
+        }
+    }
+
+    /// A forked child may find the mutex locked forever, and must not write for its parent.
+    fn is_usable(&self) -> bool {
+        self.store.engine().check_process().is_ok()
+    }
+
+    fn current(&self) -> Current<'_> {
+        let mut state = self.state.lock();
+        let queue = self.layout.view(self.store.view().root());
+        let now = self.store.now();
+        for contender in state.matcher.line.follow(&queue, now) {
+            if state.held.contains(&contender) && queue.worker(contender).is_some() {
+                state.void.insert(contender);
+            }
+        }
+        Current { state, queue, now }
+    }
+
+    /// Wakes the calls that have a task, and sets the timers. If their thread cannot start, the next change tries again.
+    fn dispatch(self: &Arc<Self>, Current { mut state, now, .. }: Current<'_>) {
+        let woken = state.matcher.wake(now);
+        if !state.matcher.line.has_unreadable() {
+            state.unreadable_warning = None;
+        }
+
+        let engine = self.store.engine();
+        let next_wake = state.matcher.next_wake(now);
+        if next_wake != state.alarm.as_ref().map(|(time, _)| *time) {
+            let ring = self.action(Self::ring);
+            state.alarm =
+                next_wake.and_then(|time| Some((time, engine.timer_at(time.after(ROUNDING), ring).ok()?)));
+        }
+        if state.next_tick.is_none() && (state.matcher.needs_tick() || !state.void.is_empty()) {
+            state.next_tick = engine.timers().after(TICK, self.action(Self::tick)).ok();
+        }
+
+        // A waker runs the application's code.
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+    }
+
+    fn action(self: &Arc<Self>, action: fn(&Arc<Self>)) -> impl FnOnce() + Send + use<> {
+        let weak = Arc::downgrade(self);
+        move || weak.upgrade().iter().for_each(action)
+    }
+
+    fn ring(self: &Arc<Self>) {
+        let mut current = self.current();
+        current.state.alarm = None;
+        self.dispatch(current);
+    }
+
+    fn tick(self: &Arc<Self>) {
+        let mut current = self.current();
+        current.state.next_tick = None;
+        let (woken, undone) = current.state.matcher.tick(current.now);
+        self.end_void_claims(current);
+        self.returns.send(&self.store, undone, SubmitMode::Background);
+        woken.into_iter().for_each(Waker::wake);
+    }
+
+    /// Dispatches, and deletes the contenders of void claims. The next tick tries again, in case a deletion fails.
+    fn end_void_claims(self: &Arc<Self>, mut current: Current<'_>) {
+        let Current { state, queue, .. } = &mut current;
+        state.void.retain(|contender| queue.worker(*contender).is_some());
+        let void =
+            Vec::from_iter(state.void.iter().filter_map(|contender| queue.worker(*contender)).cloned());
+        self.dispatch(current);
+
+        let engine = self.store.engine();
+        for contender in void {
+            if let Ok(command) =
+                self.store.txn().purpose(Purpose::Cleanup).delete(contender.key()).into_command()
+            {
+                drop(engine.submit_with::<()>(command, engine.deadline(), SubmitMode::Background));
+            }
+        }
+    }
+
+    fn close(self: &Arc<Self>) {
+        if self.is_usable() {
+            let mut state = self.state.lock();
+            state.is_closed = true;
+            state.alarm = None;
+            state.next_tick = None;
+            let (woken, undone) = state.matcher.close();
+            drop(state);
+            self.returns.send(&self.store, undone, SubmitMode::Delayed);
+            woken.into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl Reserved {
+    pub(super) fn ticket_number(&self) -> u64 {
+        self.place.1
+    }
+
+    /// Hides the task from the call's decoder, and reports that.
+    pub(super) fn refuse(self, error: &Error) {
+        let dispatcher = &self.dispatcher;
+        let Current { mut state, queue, .. } = dispatcher.current();
+
+        // The entry may have been repaired while it was decoded.
+        let entry = |queue: &QueueView| queue.entry(queue.task(self.place.1)?.ticket.id).cloned();
+        if entry(&queue) == entry(&self.queue) {
+            state.matcher.line.refuse(&queue, self.call.decoder, self.place);
+        }
+        if state.unreadable_warning.is_none() {
+            let dir = &dispatcher.layout.dir;
+            let text = format!("the queue {dir} skips the tasks that this program cannot read: {error}");
+            let slot = dispatcher.store.engine().problem_slot(ProblemKind::TasksUnreadable);
+            state.unreadable_warning.insert(slot).post(text.clone());
+            drop(state);
+            notices::print(text);
+        }
+    }
+
+    /// See [`Matcher::set_undo`].
+    pub(super) fn set_undo(&self, undo: Transaction) -> bool {
+        self.dispatcher.state.lock().matcher.set_undo(self.place, self.call, undo)
+    }
+
+    /// Ends the reservation after another store has won the task.
+    pub(super) fn lose(mut self, is_repeated: bool) {
+        self.end(|current, _| current.state.matcher.races.note_loss(is_repeated, current.now));
+    }
+
+    /// Ends the reservation after the claim with this `contender` was applied. Returns the file of the ticket, unless the claim
+    /// has ended already.
+    pub(super) fn receive(mut self, contender: Index) -> Option<Node> {
+        let number = self.place.1;
+        self.end(|Current { state, queue, .. }, was_reserved| {
+            state.matcher.races.note_win();
+            let task = queue.task(number).filter(|_| was_reserved)?;
+            task.holder.filter(|holder| holder.created() == contender)?;
+            state.held.insert(contender);
+            Some(task.file.clone())
+        })
+    }
+
+    fn end<R>(&mut self, then: impl FnOnce(&mut Current<'_>, bool) -> R) -> R {
+        self.is_ended = true;
+        let mut current = self.dispatcher.current();
+        let was_reserved = current.state.matcher.unreserve(self.place, self.call).is_some();
+        let result = then(&mut current, was_reserved);
+        self.dispatcher.dispatch(current);
+        result
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        let dispatcher = &self.dispatcher;
+        if !self.is_ended && dispatcher.is_usable() {
+            let undo = dispatcher.state.lock().matcher.unreserve(self.place, self.call);
+            dispatcher.returns.send(&dispatcher.store, undo, SubmitMode::Normal);
+            dispatcher.dispatch(dispatcher.current());
+        }
+    }
+}
+
+impl Listener {
+    fn on_change(&self) {
+        if let Some(dispatcher) = self.0.upgrade() {
+            dispatcher.end_void_claims(dispatcher.current());
+        }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.0.upgrade().iter().for_each(Dispatcher::close);
+    }
+}

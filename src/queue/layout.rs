@@ -1,0 +1,270 @@
+//! [`Layout`]: the stored form of a queue, and the writes that change it. This module uses no thread, clock or store.
+//!
+//! ```text
+//!   tasks/ID                       the task, as an entry of a table
+//!   order/00000000000000000017     its *ticket*, created in order, with all its state: see `base/node/ticket.rs`
+//!   workers/00000000000000000021   a contender for each claim, with the worker's name
+//!   claims/_retried                rewritten whenever a failed task returns to its group
+//!   claims/00000000000000000017    `1 ATTEMPTS TOKEN`: the latest claim by a worker of 0.11
+//! ```
+//! A claim creates its contender and rewrites the ticket in one write, so the contender is named after the index before the
+//! ticket's. The claim counts only while that key exists, and such a key never returns.
+//!
+//! Each write requires that the ticket is unchanged. That is why a plan from a stale view is safe.
+
+use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::node::contender::{contender_id, decode_contender};
+use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::ticket::{Status, Ticket};
+use crate::error::Error;
+use crate::state::tree::{
+    Check, Delete, Expect, Facts, Operation, Purpose, PutCommand, Role, Transaction, Value,
+};
+use crate::typed::convert::content::below;
+
+/// The length of the name of a key that is created in order.
+const NUMBER_DIGITS: usize = 20;
+
+const RETRIED_NAME: &str = "_retried";
+
+/// The keys of one queue.
+#[derive(Clone, Debug)]
+pub(super) struct Layout {
+    pub(super) dir: Key,
+    pub(super) tasks: Key,
+    pub(super) order: Key,
+    pub(super) workers: Key,
+    claims: Key,
+    retried: Key,
+}
+
+/// The directories of a queue at one index.
+#[derive(Clone, Default)]
+pub(super) struct QueueView {
+    pub(super) tasks: Option<Node>,
+    pub(super) order: Option<Node>,
+    pub(super) claims: Option<Node>,
+    pub(super) workers: Option<Node>,
+}
+
+/// A task in a [`QueueView`].
+#[derive(Clone, Copy)]
+pub(super) struct StoredTask<'a> {
+    /// The file of the ticket.
+    pub(super) file: &'a Node,
+    pub(super) ticket: Ticket<'a>,
+    /// The contender of the worker that runs the task.
+    pub(super) holder: Option<&'a Node>,
+    claim_of_0_11: Option<&'a Node>,
+}
+
+/// What a worker does with a task that nobody holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step<'a> {
+    /// Claims the task, which has this ticket once a lost claim is accounted for.
+    Claim(Ticket<'a>),
+    /// Stores this ticket instead, because the task has to pause, or has failed.
+    SetAside(Ticket<'a>),
+}
+
+impl QueueView {
+    /// Reads the queue whose directory is `dir`.
+    pub(super) fn of(dir: Option<&Node>) -> Self {
+        let part = |name| dir?.child(name).cloned();
+        Self {
+            tasks: part(TASKS_NAME),
+            order: part(TICKETS_NAME),
+            claims: part(CLAIMS_NAME),
+            workers: part(WORKERS_NAME),
+        }
+    }
+
+    /// Returns the task whose ticket is named after `number`.
+    pub(super) fn task(&self, number: u64) -> Option<StoredTask<'_>> {
+        self.read(self.order.as_ref()?.child(&name_of(number))?)
+    }
+
+    /// Iterates over the tasks in the order of their pushes, from the ticket `first` on.
+    pub(super) fn tasks_from(&self, first: u64) -> impl Iterator<Item = StoredTask<'_>> {
+        let tickets = self.order.as_ref().and_then(Node::entries);
+        let files = tickets.map(|tickets| tickets.seek(name_of(first).as_bytes()));
+        files.into_iter().flatten().filter_map(|file| self.read(file))
+    }
+
+    /// Returns `None` if another writer has removed the entry.
+    pub(super) fn entry(&self, id: &str) -> Option<&Node> {
+        self.tasks.as_ref()?.child(id)
+    }
+
+    /// Returns the contender that was created at `index`. A copy of a contender does not count.
+    pub(super) fn worker(&self, index: Index) -> Option<&Node> {
+        self.workers.as_ref()?.child(&name_of(index.get())).filter(|worker| worker.created() == index)
+    }
+
+    fn read<'a>(&'a self, file: &'a Node) -> Option<StoredTask<'a>> {
+        number_of(file)?;
+        let mut ticket = Ticket::parse(file.text().unwrap_or_default()).written_at(file.modified());
+        let claim_of_0_11 = self.claims.as_ref().and_then(|claims| claims.child(file.name()));
+
+        let holder = if let Status::Claimed(claim) = ticket.status {
+            let worker = self.worker(Index::new(file.modified().get().saturating_sub(1)));
+            worker.filter(|worker| contender_id(worker.value()) == Some(claim))
+        } else if let Some(record) = claim_of_0_11
+            && let Some(claimed) = ticket.with_claim_of_0_11(record.text().unwrap_or_default())
+        {
+            ticket = claimed;
+            // A worker is older than its claim. Any other token was copied from another store.
+            self.worker(ticket.token).filter(|worker| worker.created() < record.modified())
+        } else {
+            None
+        };
+        Some(StoredTask { file, ticket, holder, claim_of_0_11 })
+    }
+}
+
+impl<'a> StoredTask<'a> {
+    pub(super) fn number(&self) -> u64 {
+        number_of(self.file).expect("a task is only read from a numbered ticket")
+    }
+
+    /// The name of the worker that runs the task.
+    pub(super) fn worker_name(&self) -> Option<String> {
+        let holder = self.holder?;
+        let name = decode_contender(holder.name(), holder.value()).map(|(.., name)| name);
+        Some(String::from_utf8_lossy(name.unwrap_or_default()).into_owned())
+    }
+
+    /// Decides what to do with this task, which is next in line.
+    pub(super) fn step(&self, now: Timestamp, attempts_max: Option<u32>) -> Step<'a> {
+        let is_lost = matches!(self.ticket.status, Status::Claimed(_));
+        let ticket = if is_lost { self.ticket.lost(now) } else { self.ticket }.limited_to(attempts_max);
+        if ticket.status == Status::Waiting && !ticket.is_delayed(now) {
+            Step::Claim(ticket)
+        } else {
+            Step::SetAside(ticket)
+        }
+    }
+}
+
+impl Layout {
+    pub(super) fn new(dir: Key) -> Result<Self, Error> {
+        let [tasks, order, claims, workers] =
+            [TASKS_NAME, TICKETS_NAME, CLAIMS_NAME, WORKERS_NAME].map(|name| below(&dir, name));
+        let claims = claims?;
+        let retried = below(&claims, RETRIED_NAME)?;
+        Ok(Self { dir, tasks: tasks?, order: order?, workers: workers?, claims, retried })
+    }
+
+    pub(super) fn view(&self, root: &Node) -> QueueView {
+        QueueView::of(root.descendant(&self.dir))
+    }
+
+    /// Returns the part of a claim that follows the creation of its contender.
+    pub(super) fn claim(
+        &self,
+        queue: &QueueView,
+        task: &StoredTask<'_>,
+        claimed: Ticket<'_>,
+    ) -> Result<Transaction, Error> {
+        let mut write = self.rewrite(task, claimed, Purpose::Claim)?;
+
+        // Only a retry puts a task ahead of the first one of its group. Two workers could otherwise each see another one first.
+        if claimed.group.is_some() {
+            let retried = queue.claims.as_ref().and_then(|claims| claims.child(RETRIED_NAME));
+            write.checks.push(is_unchanged(&self.retried, retried));
+        }
+        Ok(write)
+    }
+
+    /// Returns the write that gives `task` the state `ticket`.
+    pub(super) fn rewrite(
+        &self,
+        task: &StoredTask<'_>,
+        ticket: Ticket<'_>,
+        purpose: Purpose,
+    ) -> Result<Transaction, Error> {
+        let mut operations = vec![put(task.file.key(), &ticket.to_string())];
+        operations.extend(task.claim_of_0_11.map(delete));
+        Ok(Transaction { checks: self.conditions(task)?, operations, purpose })
+    }
+
+    /// Returns the write that makes a failed or delayed `task` ready, or `None` for any other task.
+    pub(super) fn retry(&self, task: &StoredTask<'_>, now: Timestamp) -> Result<Option<Transaction>, Error> {
+        let has_failed = matches!(task.ticket.status, Status::Failed(_));
+        if !has_failed && !task.ticket.is_delayed(now) {
+            return Ok(None);
+        }
+        let mut write = self.rewrite(task, task.ticket.revived(now), Purpose::Edit)?;
+        if has_failed && task.ticket.group.is_some() {
+            write.operations.push(put(&self.retried, ""));
+        }
+        Ok(Some(write))
+    }
+
+    /// Returns the write that removes the task `id`, or `None` if nothing is left of it. Deleting the contender tells its worker.
+    pub(super) fn cancel(
+        &self,
+        queue: &QueueView,
+        id: &str,
+        task: Option<&StoredTask<'_>>,
+    ) -> Result<Option<Transaction>, Error> {
+        let mut write = Transaction::default();
+        if let Some(task) = task {
+            write.checks = self.conditions(task)?;
+            write.operations.extend(task.claim_of_0_11.into_iter().chain([task.file]).map(delete));
+            if let Some(holder) = task.holder {
+                write.checks.push(Check { key: holder.key().clone(), expect: Expect::Present });
+                write.operations.push(delete(holder));
+            }
+        }
+        if let Some(entry) = queue.entry(id) {
+            write.checks.push(is_unchanged(entry.key(), Some(entry)));
+            write.operations.push(delete(entry));
+        }
+        Ok(Some(write).filter(|write| !write.operations.is_empty()))
+    }
+
+    fn conditions(&self, task: &StoredTask<'_>) -> Result<Vec<Check>, Error> {
+        let mut checks = vec![is_unchanged(task.file.key(), Some(task.file))];
+
+        // A worker of 0.11 claims a ticket of form 1 without changing it.
+        if task.file.text() == Some(task.ticket.id) {
+            checks.push(is_unchanged(&below(&self.claims, task.file.name())?, task.claim_of_0_11));
+        }
+        Ok(checks)
+    }
+}
+
+/// Returns the write that ends the claim which has stored `claimed` at `key`. The worker need not know whether that claim was
+/// applied, because the value has the claim's random id.
+pub(super) fn end_claim(key: &Key, claimed: &[u8], next: Ticket<'_>) -> Transaction {
+    Transaction {
+        checks: vec![Check { key: key.clone(), expect: Expect::Value(Value::new(claimed)) }],
+        operations: vec![put(key, &next.to_string())],
+        purpose: Purpose::Claim,
+    }
+}
+
+/// Returns the number of a ticket, or the index of a contender. Returns `None` for a key that no queue has written.
+pub(super) fn number_of(file: &Node) -> Option<u64> {
+    file.name().parse().ok().filter(|_| file.name().len() == NUMBER_DIGITS)
+}
+
+fn name_of(number: u64) -> String {
+    format!("{number:0NUMBER_DIGITS$}")
+}
+
+fn is_unchanged(key: &Key, node: Option<&Node>) -> Check {
+    Check { key: key.clone(), expect: Expect::Index(node.map(Node::modified).unwrap_or_default()) }
+}
+
+fn put(key: &Key, text: &str) -> Operation {
+    let put = PutCommand::set(key.clone(), Value::new(text.as_bytes()));
+    Operation::Put(PutCommand { facts: Facts::of(Role::InQueue), ..put })
+}
+
+fn delete(node: &Node) -> Operation {
+    Operation::Delete(Delete { key: node.key().clone(), dir: false, recursive: true, condition: None })
+}

@@ -1,0 +1,201 @@
+//! How a call of [`Queue::claim`] or [`Queue::try_claim`] gets its task.
+//!
+//! ```text
+//!   reserve a task ─► decode it ─► write the claim ─► Claim
+//!         ▲               │ unreadable      │ another store was faster
+//!         └───────────────┴─────────────────┘
+//! ```
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use super::Queue;
+use super::claim::Claim;
+use super::dispatcher::{Dispatcher, Reserved};
+use super::layout::{self, QueueView, Step, StoredTask};
+use super::matcher::Call;
+use crate::engine::SubmitMode;
+use crate::error::{Error, ErrorKind};
+use crate::locks::Worker;
+use crate::state::tree::{Command, Purpose};
+use crate::store::Waiter;
+
+/// The pause before a worker tries again to reach its cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A call yields after it has passed over this many tasks, so that a timeout and other futures get their turn.
+const SKIPS_PER_POLL: u32 = 64;
+
+impl<T: Send + 'static> Queue<T> {
+    /// Waits for the task that has been ready longest. The workers of one store are served in the order of their calls. The
+    /// call keeps waiting during an outage of the cluster. Dropping it loses no task, and uses no attempt.
+    ///
+    /// Tasks that cannot be read as `T` are left to other workers, and [`Status::warnings`](crate::Status::warnings)
+    /// names them.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::InvalidLock`] if the TTL of claims is too short.
+    /// - The errors of [`Store::set`](crate::Store::set) that waiting would not cure, such as those of a closed store or a
+    ///   full disk. A store that has reached `tree_bytes` still has [a reserve](crate::manual::guides::queues#limits) for claims.
+    #[doc(alias = "pop", alias = "dequeue", alias = "recv", alias = "take")]
+    pub fn claim(&self) -> Waiter<Claim<T>> {
+        let queue = self.clone();
+        Waiter::new(async move {
+            let mut search = Search::new(queue)?;
+            loop {
+                let reserved = search.wait_for_task().await?;
+                match search.try_task(reserved).await {
+                    Ok(Some(claim)) => return Ok(claim),
+                    Ok(None) => {}
+                    Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::LeaseLost) => {
+                        search.queue.store().engine().timers().sleep(RETRY_INTERVAL).await?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        })
+    }
+
+    /// Like [`Queue::claim`], but returns `None` instead of waiting. It sees every task that was pushed before the call.
+    ///
+    /// For priorities, use a queue for each, and try them in order.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Queue::claim`] and [`Store::latest`](crate::Store::latest), also during an outage.
+    pub fn try_claim(&self) -> Waiter<Option<Claim<T>>> {
+        let queue = self.clone();
+        Waiter::new(async move {
+            let mut search = Search::new(queue)?;
+            let mut has_caught_up = false;
+            loop {
+                search.dispatcher.returns.settled().await;
+                if let Poll::Ready(reserved) = search.dispatcher.reserve(search.call, None) {
+                    if let Some(claim) = search.try_task(reserved?).await? {
+                        return Ok(Some(claim));
+                    }
+                } else if has_caught_up {
+                    return Ok(None);
+                } else {
+                    search.queue.store().latest().await?;
+                    has_caught_up = true;
+                }
+            }
+        })
+    }
+}
+
+/// What a call carries from one task to the next.
+struct Search<T> {
+    queue: Queue<T>,
+    dispatcher: Arc<Dispatcher>,
+    call: Call,
+    is_sleeping: bool,
+    has_lost_a_race: bool,
+    skips: u32,
+}
+
+impl<T> Search<T> {
+    fn new(queue: Queue<T>) -> Result<Self, Error> {
+        Worker::check_ttl(queue.store(), &queue.shared.layout.workers, queue.claim_ttl)?;
+        let dispatcher = Arc::clone(queue.shared.dispatcher()?);
+        let call = dispatcher.new_call(queue.shared.decoder)?;
+        Ok(Self { queue, dispatcher, call, is_sleeping: false, has_lost_a_race: false, skips: 0 })
+    }
+
+    async fn wait_for_task(&mut self) -> Result<Reserved, Error> {
+        self.dispatcher.returns.settled().await;
+        self.is_sleeping = true;
+        let reserved = poll_fn(|context| self.dispatcher.reserve(self.call, Some(context.waker()))).await?;
+        self.is_sleeping = false;
+        Ok(reserved)
+    }
+
+    /// Returns `None` if the call has to look for another task.
+    async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
+        let Self { queue, dispatcher, .. } = &*self;
+        let (store, layout) = (queue.store(), &dispatcher.layout);
+        let view = reserved.queue.clone();
+        let task = view.task(reserved.ticket_number()).expect("a task in the line has a ticket");
+
+        let ticket = match task.step(reserved.now, queue.attempts_max) {
+            Step::Claim(ticket) => ticket,
+            Step::SetAside(ticket) => {
+                let write = Command::Transaction(layout.rewrite(&task, ticket, Purpose::Claim)?);
+                let engine = store.engine();
+                return match engine.submit_with(write, engine.deadline(), SubmitMode::Awaited).await {
+                    Ok(()) | Err(Error::CompareFailed { .. }) => Ok(None),
+                    Err(error) => Err(error),
+                };
+            }
+        };
+        let value = match queue.decode_safely(&view, &task) {
+            Ok(value) => value,
+            Err(error) => {
+                reserved.refuse(&error);
+                self.yield_now_and_then().await;
+                return Ok(None);
+            }
+        };
+
+        // If the call is dropped, the claim must be taken back before the contender goes, or it would count as lost. Variables
+        // are dropped in the reverse of this order.
+        let worker = Worker::new(store, &layout.workers, queue.claim_ttl, &dispatcher.worker_name)?;
+        let reserved = reserved;
+        let claimed = ticket.claimed(worker.id());
+        let write = layout.claim(&view, &task, claimed)?;
+        if !reserved.set_undo(layout::end_claim(task.file.key(), claimed.to_string().as_bytes(), ticket)) {
+            self.call.stalls += 1;
+            return Ok(None);
+        }
+        drop(view);
+
+        match worker.join(write).await {
+            Ok(lock) => {
+                let claim = reserved.receive(lock.token()).map(|file| Claim::new(queue, value, file, lock));
+                self.call.stalls += u32::from(claim.is_none());
+                Ok(claim)
+            }
+            Err(Error::CompareFailed { .. }) => {
+                reserved.lose(std::mem::replace(&mut self.has_lost_a_race, true));
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn yield_now_and_then(&mut self) {
+        self.skips += 1;
+        poll_fn(|context| {
+            if self.skips < SKIPS_PER_POLL {
+                return Poll::Ready(());
+            }
+            self.skips = 0;
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl<T> Drop for Search<T> {
+    fn drop(&mut self) {
+        if self.is_sleeping {
+            self.dispatcher.leave(self.call);
+        }
+    }
+}
+
+impl<T> Queue<T> {
+    /// No attempt counts a task that is not claimed yet, so a panic would end one worker after the other.
+    fn decode_safely(&self, queue: &QueueView, task: &StoredTask<'_>) -> Result<T, Error> {
+        catch_unwind(AssertUnwindSafe(|| self.decode(queue, task))).unwrap_or_else(|_| {
+            let key = queue.entry(task.ticket.id).unwrap_or(task.file).key().clone();
+            Err(Error::Unreadable { key, reason: "its decoder has panicked".to_owned() })
+        })
+    }
+}
