@@ -22,6 +22,7 @@ mod model;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod on_mirror;
 mod problems;
+mod queue;
 mod settings;
 mod store;
 mod subscriptions;

@@ -6,7 +6,6 @@ mod leases;
 // Some of the model's views are those of a mirror.
 #[cfg(feature = "connect")]
 mod model;
-mod queue;
 mod revert;
 
 use std::pin::Pin;

@@ -1,19 +1,21 @@
-//! A queue through its public calls. `src/locks/tasks/tests.rs` has the model with faults.
+//! A queue through its public calls. `src/queue/tests.rs` has the model with faults.
+
+mod failures;
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::locks::{Claim, Queue};
-use spinney::{Error, Store, Waiter};
+use spinney::{Claim, Error, Queue, Store, Waiter};
 
-use super::TIMEOUT;
 use crate::any_store;
 use crate::support::{directory, wait_until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Frame {
@@ -37,26 +39,26 @@ impl Wake for WakeCount {
     }
 }
 
-/// Starts a claim on the empty queue `/q`, and polls it until it has its place.
-fn start_waiting(store: &Store, queue: &Queue<u32>) -> (Waiter<Claim<u32>>, Arc<WakeCount>) {
-    let workers = || store.list("/q/workers").map_or(0, |workers| workers.len());
-    let before = workers();
-    let mut call = queue.claim();
-    let mut poll = |count: &Arc<WakeCount>| {
-        assert!(
-            Pin::new(&mut call).poll(&mut Context::from_waker(&Waker::from(Arc::clone(count)))).is_pending()
-        );
-    };
-    let joining = Arc::default();
-    poll(&joining);
-    // A write that completes within the first poll wakes nobody.
-    let is_sleeping = || Arc::strong_count(&joining) > 2;
-    wait_until("the worker has its place", || {
-        workers() > before && (joining.0.load(Ordering::SeqCst) > 0 || is_sleeping())
-    });
-    let sleeping = Arc::default();
-    poll(&sleeping);
-    (call, sleeping)
+impl WakeCount {
+    fn count(&self) -> usize {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+/// Starts a claim on a queue without free tasks. It has its place after one poll.
+fn start_waiting(queue: &Queue<u32>) -> (Waiter<Claim<u32>>, Arc<WakeCount>) {
+    let (mut call, wakes) = (queue.claim(), Arc::<WakeCount>::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    assert!(Pin::new(&mut call).poll(&mut Context::from_waker(&waker)).is_pending());
+    (call, wakes)
+}
+
+/// Drops `call` unless its first poll completes it, as a `select!` does.
+fn poll_once<T>(mut call: Waiter<T>) -> Option<T> {
+    match Pin::new(&mut call).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => Some(result.unwrap()),
+        Poll::Pending => None,
+    }
 }
 
 #[test]
@@ -133,35 +135,86 @@ fn a_task_that_was_removed_by_hand_cannot_be_finished() {
 fn a_push_wakes_only_the_worker_that_has_waited_longest() {
     let store = Store::in_memory();
     let queue = store.queue::<u32>("/q").unwrap();
-    let mut waiting = Vec::from_iter((0..50).map(|_| start_waiting(&store, &store.queue("/q").unwrap())));
+    let mut waiting = Vec::from_iter((0..50).map(|_| start_waiting(&store.queue("/q").unwrap())));
 
     queue.push(&1).wait().unwrap();
     let (first, wakes) = waiting.remove(0);
-    wait_until("the first worker is woken", || wakes.0.load(Ordering::SeqCst) > 0);
+    wait_until("the first worker is woken", || wakes.count() > 0);
     assert_eq!(*first.wait_timeout(TIMEOUT).unwrap().unwrap().task(), 1);
     // The dropped claim wakes the second worker, and a pause of the machine the next few.
-    assert!(waiting[10..].iter().all(|(_, wakes)| wakes.0.load(Ordering::SeqCst) == 0));
+    assert!(waiting[10..].iter().all(|(_, wakes)| wakes.count() == 0));
 }
 
 #[test]
-fn a_worker_that_is_no_longer_polled_strands_no_task() {
+fn many_workers_that_are_no_longer_polled_strand_no_task() {
     let store = Store::in_memory();
     let queue = store.queue::<u32>("/q").unwrap();
-    let _stalled = start_waiting(&store, &queue);
-    for task in 0..3 {
-        queue.push(&task).wait().unwrap();
-        finish(&store, &claim(&queue)).unwrap();
-    }
-}
-
-#[test]
-fn many_stalled_workers_delay_a_task_no_longer_than_two() {
-    let store = Store::in_memory();
-    let queue = store.queue::<u32>("/q").unwrap();
-    // One after the other, they would take longer than the timeout of `claim`.
-    let _stalled = Vec::from_iter((0..4 * TIMEOUT.as_secs()).map(|_| start_waiting(&store, &queue)));
+    // One after the other, they would take longer than the timeout.
+    let _stalled = Vec::from_iter((0..4 * TIMEOUT.as_secs()).map(|_| start_waiting(&queue)));
+    let (last, wakes) = start_waiting(&queue);
     queue.push(&1).wait().unwrap();
-    assert_eq!(*claim(&queue).task(), 1);
+    wait_until("the last worker is woken", || wakes.count() > 0);
+    assert_eq!(*last.wait().unwrap().task(), 1);
+}
+
+#[test]
+fn a_worker_that_stalls_during_its_write_gives_the_task_back() {
+    let dir = directory();
+    let store = Store::open(dir.path()).unwrap();
+    let queue = store.queue::<u32>("/q").unwrap();
+    queue.push(&1).wait().unwrap();
+    // A write can complete within the first poll.
+    let mut stalled = queue.claim();
+    while let Poll::Ready(held) = Pin::new(&mut stalled).poll(&mut Context::from_waker(Waker::noop())) {
+        held.unwrap().release().wait().unwrap();
+        stalled = queue.claim();
+    }
+
+    let first = claim(&store.queue::<u32>("/q").unwrap());
+    store.delete(first.lock().key()).unwrap();
+    let second = stalled.wait_timeout(TIMEOUT).unwrap().unwrap();
+    assert!([first.attempts(), second.attempts()] == [1, 2] && first.lock().token() < second.lock().token());
+}
+
+#[test]
+fn a_task_takes_three_writes_and_waiting_takes_none() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let before = store.index();
+    let (waiting, _) = start_waiting(&queue);
+    assert!(queue.try_claim().wait().unwrap().is_none() && store.index() == before);
+
+    queue.push(&1).wait().unwrap();
+    finish(&store, &waiting.wait().unwrap()).unwrap();
+    store.set("/last", "").unwrap();
+    // Two changes for the push, two for the claim, and three for the finish.
+    assert_eq!(store.index().get() - before.get(), 2 + 2 + 3 + 1);
+}
+
+#[test]
+fn each_unreadable_task_is_decoded_once_until_it_is_repaired() {
+    static READS: AtomicUsize = AtomicUsize::new(0);
+    let store = Store::in_memory();
+    let open = || {
+        let read = |node: &spinney::Node| {
+            READS.fetch_add(1, Ordering::SeqCst);
+            node.parse::<u32>().ok_or("no number")
+        };
+        store.queue_with("/q", read, |task: &u32| Ok::<_, &str>(task.to_string())).unwrap()
+    };
+    let texts = store.queue::<String>("/q").unwrap();
+    let ids = Vec::from_iter((0..300).map(|_| texts.task(&"text".to_owned()).push().wait().unwrap()));
+    assert!(poll_once(open().claim()).is_none() && READS.load(Ordering::SeqCst) < 100, "the call yields");
+
+    for task in ["1", "2"] {
+        texts.push(&task.to_owned()).wait().unwrap();
+        finish(&store, &claim(&open())).unwrap();
+    }
+    assert_eq!(READS.load(Ordering::SeqCst), 302);
+    let (waiting, wakes) = start_waiting(&open());
+    store.set(format!("/q/tasks/{}", ids[7]), 7).unwrap();
+    wait_until("the worker is woken", || wakes.count() > 0);
+    assert_eq!(*waiting.wait().unwrap().task(), 7);
 }
 
 #[test]
@@ -248,12 +301,12 @@ fn closing_the_store_ends_a_waiting_claim_and_keeps_a_claimed_task() {
     let queue = store.queue::<u32>("/q").unwrap();
     queue.push(&1).wait().unwrap();
     let _held = claim(&queue);
-    thread::scope(|scope| {
-        let waiting = scope.spawn(|| queue.claim().wait());
-        wait_until("the worker waits", || store.list("/q/workers").unwrap().len() == 2);
-        store.clone().shutdown().wait().unwrap();
-        assert_eq!(waiting.join().unwrap().unwrap_err().kind(), spinney::error::ErrorKind::Stopped);
-    });
+    let (waiting, wakes) = start_waiting(&queue);
+    store.clone().shutdown().wait().unwrap();
+    assert!(wakes.count() > 0);
+    for call in [waiting, queue.claim()] {
+        assert_eq!(call.wait().unwrap_err().kind(), spinney::error::ErrorKind::Stopped);
+    }
 
     let store = crate::support::retry_while_locked(|| Store::open(dir.path())).unwrap();
     assert_eq!(claim(&store.queue::<u32>("/q").unwrap()).attempts(), 2);
@@ -267,7 +320,7 @@ fn a_claim_that_is_too_short_is_refused() {
 
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 #[test]
-fn workers_on_members_and_a_mirror_share_the_tasks() {
+fn workers_on_members_and_a_mirror_share_a_backlog() {
     const TASKS: u32 = 40;
 
     let cluster = crate::support::cluster::start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
@@ -279,36 +332,38 @@ fn workers_on_members_and_a_mirror_share_the_tasks() {
     let stores = [cluster.store(0), cluster.store(1), cluster.store(2), mirror.as_ref().unwrap().store()];
     let queue = stores[0].queue::<u32>("/q").unwrap();
 
-    // Each task is pushed while all workers wait, so the shares do not depend on who is faster.
+    // No worker takes a second task before each has had one.
+    stores[0].transact(|txn| (0..TASKS).try_for_each(|task| txn.push(&queue, &task))).wait().unwrap();
+    let all_have_one = std::sync::Barrier::new(stores.len());
     let work = |store: &Store| {
         let queue = store.queue::<u32>("/q").unwrap();
-        let tasks = std::iter::repeat_with(|| claim(&queue)).inspect(|claim| finish(store, claim).unwrap());
-        tasks.take_while(|claim| *claim.task() < TASKS).count()
+        let first = claim(&queue);
+        all_have_one.wait();
+        let held = std::iter::successors(Some(first), |_| queue.try_claim().wait().unwrap());
+        Vec::from_iter(
+            held.inspect(|held| finish(store, held).unwrap()).map(|held| (*held.task(), held.attempts())),
+        )
     };
-    thread::scope(|scope| {
-        let workers = stores.each_ref().map(|store| scope.spawn(|| work(store)));
-        for task in 0..TASKS + 4 {
-            let waiting = || stores[0].list("/q/workers").map_or(0, |workers| workers.len());
-            wait_until("all workers wait", || task > TASKS || (queue.is_empty() && waiting() == 4));
-            queue.push(&task).wait().unwrap();
-        }
-        let shares = workers.map(|worker| worker.join().unwrap() as u32);
-        assert!(
-            shares.iter().sum::<u32>() == TASKS && shares.iter().all(|share| *share >= TASKS / 8),
-            "{shares:?}"
-        );
+    let mut finished = thread::scope(|scope| {
+        stores
+            .each_ref()
+            .map(|store| scope.spawn(|| work(store)))
+            .map(|worker| worker.join().unwrap())
+            .concat()
     });
+    finished.sort_unstable();
+    assert_eq!(finished, Vec::from_iter((0..TASKS).map(|task| (task, 1))));
 }
 
 #[test]
 fn a_worker_learns_that_an_operator_has_taken_its_task() {
-    for part in ["order", "claims"] {
+    for part in ["/mail/order", "/mail"] {
         let store = any_store();
         let queue = store.queue::<u32>("/mail").unwrap();
         queue.push(&1).wait().unwrap();
         let held = claim(&queue);
-        store.remove(format!("/mail/{part}")).recursive().send().unwrap();
-        assert!(held.lock().lost().wait_timeout(TIMEOUT).unwrap().is_some(), "{part}");
+        store.remove(part).recursive().send().unwrap();
+        assert!(held.lost().wait_timeout(TIMEOUT).unwrap().is_some(), "{part}");
     }
 }
 
@@ -322,7 +377,8 @@ fn a_copied_claim_holds_nothing_when_the_store_issues_its_token_again() {
     store.set(format!("/mail/claims/{}", ticket.name()), format!("1 1 {next_token}")).unwrap();
 
     let held = claim(&queue);
-    assert_eq!((held.lock().token().get(), held.attempts()), (next_token, 2));
+    assert_eq!(held.lock().key().name().parse(), Ok(next_token));
+    assert_eq!((held.lock().token().get(), held.attempts()), (next_token + 1, 2));
 }
 
 #[test]
@@ -342,25 +398,6 @@ fn the_warning_about_an_unreadable_task_quotes_no_secret() {
     assert!(warnings.contains("/pin") && !warnings.contains("hunter2"), "{warnings}");
 }
 
-/// A claim in a full store lies in the reserve. If a result could take its place, the reserve would run out.
-#[test]
-fn results_do_not_use_up_the_reserve_of_claims() {
-    let store = Store::builder().tree_bytes(64 << 10).open().unwrap();
-    let (queue, results) = (store.queue::<u32>("/mail").unwrap(), store.table::<String>("/sent").unwrap());
-    (0..2).for_each(|number| queue.push(&number).wait().unwrap());
-    assert!((0..1_000).any(|number| results.insert(&number.to_string(), &String::new()).wait().is_err()));
-
-    let held = claim(&queue);
-    let finish_with = |bytes| {
-        store
-            .transact(|txn| txn.finish(&held).and_then(|()| txn.insert(&results, "new", &"x".repeat(bytes))))
-            .wait()
-    };
-    assert!(matches!(finish_with(500), Err(Error::NoSpace { .. })));
-    finish_with(200).unwrap();
-    finish(&store, &claim(&queue)).unwrap();
-}
-
 #[test]
 fn a_directory_with_the_name_order_is_no_queue() {
     let [order, carts] = ["/shop/order", "/shop/carts"].map(|dir| {
@@ -370,22 +407,4 @@ fn a_directory_with_the_name_order_is_no_queue() {
             .count()
     });
     assert_eq!(order, carts);
-}
-
-#[test]
-fn a_queue_can_be_drained_in_a_store_that_is_far_above_its_limit() {
-    let directory = directory();
-    let store = Store::open(directory.path()).unwrap();
-    (0..3).for_each(|number| drop(store.set(format!("/large/{number}"), vec![0; 900_000]).unwrap()));
-    (0..20).for_each(|number| store.queue("/mail").unwrap().push(&number).wait().unwrap());
-    store.shutdown().wait().unwrap();
-
-    let open = || Store::builder().dir(directory.path()).tree_bytes(64 << 10).open();
-    let store = crate::support::retry_while_locked(open).unwrap();
-    let queue = store.queue::<u32>("/mail").unwrap();
-    (0..20).for_each(|_| finish(&store, &claim(&queue)).unwrap());
-    assert!(
-        matches!(queue.claim().wait(), Err(Error::NoSpace { .. })),
-        "an empty queue has nothing to drain"
-    );
 }
