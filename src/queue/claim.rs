@@ -118,6 +118,7 @@ impl<T> Claim<T> {
             // The whole tuple must move into the future, which keeps the order in which its fields are dropped.
             let claim = claim;
             if let Some(write) = claim.0.last_write() {
+                claim.0.queue.dispatcher()?.end_claim(claim.0.contender, None);
                 match claim.0.queue.store.engine().submit(Command::Transaction(write)).await {
                     Ok(()) | Err(Error::CompareFailed { .. }) => {}
                     Err(error) => return Err(error),

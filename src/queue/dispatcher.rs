@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::layout::{Layout, QueueView};
 use super::line::{Decoder, Line, Place};
 use super::matcher::{Call, Matcher};
-use super::returns::Returns;
+use super::returns::{Returns, wake_all};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::base::os::calls::host_name;
@@ -45,6 +45,10 @@ impl Service for Dispatchers {
         let all = Vec::from_iter(self.0.lock().values().cloned());
         all.iter().for_each(Dispatcher::close);
     }
+
+    fn holds_leases(&self) -> bool {
+        true
+    }
 }
 
 pub(super) struct Dispatcher {
@@ -71,6 +75,8 @@ struct DispatcherState {
     held: BTreeSet<Index>,
     /// Those of `held` whose ticket another writer has changed. Deleting them lets their locks report the loss.
     void: BTreeSet<Index>,
+    /// Those of `void` whose deletion has not been sent since the last tick.
+    unsent: Vec<Index>,
 }
 
 /// The state of a dispatcher, after its line has followed `queue`.
@@ -88,6 +94,8 @@ pub(super) struct Reserved {
     /// The version of the queue in which the task was free.
     pub(super) queue: QueueView,
     pub(super) now: Timestamp,
+    /// Takes back the claim that the call has sent.
+    undo: Option<Transaction>,
     is_ended: bool,
 }
 
@@ -128,6 +136,7 @@ impl Dispatcher {
                 unreadable_warning: None,
                 held: BTreeSet::new(),
                 void: BTreeSet::new(),
+                unsent: Vec::new(),
             }),
         });
         all.insert(layout.dir.to_string(), Arc::clone(&dispatcher));
@@ -149,6 +158,8 @@ impl Dispatcher {
             let watch = self.store.watch(&self.layout.dir).recursive().signal().start()?;
             let listener = Listener(Arc::downgrade(self));
             let started = watch.on_event(move |_| listener.on_change());
+            // A failure has dropped the listener, although the store is open.
+            let started = started.inspect_err(|_| self.state.lock().is_closed = false);
             *subscription = Some(started.map_err(|source| Error::NoThread { source })?);
         }
         Ok(Call { number: self.calls.fetch_add(1, Ordering::Relaxed), decoder, stalls: 0 })
@@ -167,16 +178,17 @@ impl Dispatcher {
         }
         let Current { state, queue, now } = &mut current;
         let place = state.matcher.reserve(call, *now);
-        let _former_waker = match waker {
-            Some(waker) if place.is_none() => state.matcher.sleep(call, waker.clone()),
-            _ => state.matcher.leave(call),
-        };
+        let _former_waker = state.matcher.leave(call.number);
+        if let (Some(waker), None) = (waker, place) {
+            state.matcher.sleep(call, waker.clone());
+        }
         let reserved = place.map(|place| Reserved {
             dispatcher: Arc::clone(self),
             call,
             place,
             queue: queue.clone(),
             now: *now,
+            undo: None,
             is_ended: false,
         });
         self.dispatch(current);
@@ -187,7 +199,7 @@ impl Dispatcher {
     pub(super) fn leave(self: &Arc<Self>, call: Call) {
         if self.is_usable() {
             let mut current = self.current();
-            let _waker = current.state.matcher.leave(call);
+            let _waker = current.state.matcher.leave(call.number);
             self.dispatch(current);
         }
     }
@@ -223,6 +235,7 @@ impl Dispatcher {
         for contender in state.matcher.line.follow(&queue, now) {
             if state.held.contains(&contender) && queue.worker(contender).is_some() {
                 state.void.insert(contender);
+                state.unsent.push(contender);
             }
         }
         Current { state, queue, now }
@@ -240,7 +253,7 @@ impl Dispatcher {
         if next_wake != state.alarm.as_ref().map(|(time, _)| *time) {
             let ring = self.action(Self::ring);
             state.alarm =
-                next_wake.and_then(|time| Some((time, engine.timer_at(time.after(ROUNDING), ring).ok()?)));
+                next_wake.and_then(|time| Some((time, engine.timer_at(time + ROUNDING, ring).ok()?)));
         }
         if state.next_tick.is_none() && (state.matcher.needs_tick() || !state.void.is_empty()) {
             state.next_tick = engine.timers().after(TICK, self.action(Self::tick)).ok();
@@ -248,7 +261,7 @@ impl Dispatcher {
 
         // A waker runs the application's code.
         drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        wake_all(woken);
     }
 
     fn action(self: &Arc<Self>, action: fn(&Arc<Self>)) -> impl FnOnce() + Send + use<> {
@@ -264,19 +277,22 @@ impl Dispatcher {
 
     fn tick(self: &Arc<Self>) {
         let mut current = self.current();
-        current.state.next_tick = None;
+        let Current { state, queue, .. } = &mut current;
+        state.next_tick = None;
+        state.void.retain(|contender| queue.worker(*contender).is_some());
+        state.unsent = Vec::from_iter(state.void.iter().copied());
         let (woken, undone) = current.state.matcher.tick(current.now);
         self.end_void_claims(current);
         self.returns.send(&self.store, undone, SubmitMode::Background);
-        woken.into_iter().for_each(Waker::wake);
+        wake_all(woken);
     }
 
     /// Dispatches, and deletes the contenders of void claims. The next tick tries again, in case a deletion fails.
     fn end_void_claims(self: &Arc<Self>, mut current: Current<'_>) {
-        let Current { state, queue, .. } = &mut current;
-        state.void.retain(|contender| queue.worker(*contender).is_some());
-        let void =
-            Vec::from_iter(state.void.iter().filter_map(|contender| queue.worker(*contender)).cloned());
+        let unsent = std::mem::take(&mut current.state.unsent);
+        let void = Vec::from_iter(
+            unsent.into_iter().filter_map(|contender| current.queue.worker(contender)).cloned(),
+        );
         self.dispatch(current);
 
         let engine = self.store.engine();
@@ -298,7 +314,7 @@ impl Dispatcher {
             let (woken, undone) = state.matcher.close();
             drop(state);
             self.returns.send(&self.store, undone, SubmitMode::Delayed);
-            woken.into_iter().for_each(Waker::wake);
+            wake_all(woken);
         }
     }
 }
@@ -329,35 +345,40 @@ impl Reserved {
     }
 
     /// See [`Matcher::set_undo`].
-    pub(super) fn set_undo(&self, undo: Transaction) -> bool {
+    pub(super) fn set_undo(&mut self, undo: Transaction) -> bool {
+        self.undo = Some(undo.clone());
         self.dispatcher.state.lock().matcher.set_undo(self.place, self.call, undo)
     }
 
     /// Ends the reservation after another store has won the task.
     pub(super) fn lose(mut self, is_repeated: bool) {
-        self.end(|current, _| current.state.matcher.races.note_loss(is_repeated, current.now));
+        let dispatcher = &self.dispatcher;
+        let mut current = dispatcher.current();
+        current.state.matcher.unreserve(self.place, self.call);
+
+        // In a standalone store, the winner is an operator or another call of this store, and the order stays exact.
+        let engine = dispatcher.store.engine();
+        if engine.is_member() || engine.is_mirror() {
+            current.state.matcher.races.note_loss(is_repeated, current.now);
+        }
+        self.is_ended = true;
+        dispatcher.dispatch(current);
     }
 
     /// Ends the reservation after the claim with this `contender` was applied. Returns the file of the ticket, unless the claim
-    /// has ended already.
+    /// has ended already, or is being taken back.
     pub(super) fn receive(mut self, contender: Index) -> Option<Node> {
-        let number = self.place.1;
-        self.end(|Current { state, queue, .. }, was_reserved| {
-            state.matcher.races.note_win();
-            let task = queue.task(number).filter(|_| was_reserved)?;
-            task.holder.filter(|holder| holder.created() == contender)?;
-            state.held.insert(contender);
-            Some(task.file.clone())
-        })
-    }
-
-    fn end<R>(&mut self, then: impl FnOnce(&mut Current<'_>, bool) -> R) -> R {
-        self.is_ended = true;
         let mut current = self.dispatcher.current();
-        let was_reserved = current.state.matcher.unreserve(self.place, self.call).is_some();
-        let result = then(&mut current, was_reserved);
+        let Current { state, queue, .. } = &mut current;
+        state.matcher.races.note_win();
+        let task = queue.task(self.place.1)?;
+        task.holder.filter(|holder| holder.created() == contender)?;
+        let file = state.matcher.unreserve(self.place, self.call).then(|| task.file.clone())?;
+
+        state.held.insert(contender);
+        self.is_ended = true;
         self.dispatcher.dispatch(current);
-        result
+        Some(file)
     }
 }
 
@@ -365,9 +386,11 @@ impl Drop for Reserved {
     fn drop(&mut self) {
         let dispatcher = &self.dispatcher;
         if !self.is_ended && dispatcher.is_usable() {
-            let undo = dispatcher.state.lock().matcher.unreserve(self.place, self.call);
-            dispatcher.returns.send(&dispatcher.store, undo, SubmitMode::Normal);
-            dispatcher.dispatch(dispatcher.current());
+            // A tick or a close may have sent this write too, but that one may have failed, or come before the claim.
+            dispatcher.returns.send(&dispatcher.store, self.undo.take(), SubmitMode::Normal);
+            let mut current = dispatcher.current();
+            current.state.matcher.unreserve(self.place, self.call);
+            dispatcher.dispatch(current);
         }
     }
 }

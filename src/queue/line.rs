@@ -1,7 +1,7 @@
 //! [`Line`]: the tasks that can go out next, in their order. This module uses no thread, clock or store.
 //!
 //! The line is an index of the stored tickets. It follows them by comparing two versions of their directory, which costs little
-//! more than the changes. Running, failed and blocked tasks are not in the line, and delayed ones stand at its end, so finding
+//! more than the changes. Running, failed, blocked and reserved tasks are not in the line, and delayed ones stand at its end, so finding
 //! the next task never passes over any of them.
 
 use std::any::TypeId;
@@ -39,6 +39,8 @@ pub(super) struct Line {
     slots: BTreeMap<u64, Slot>,
     /// The tasks that neither run, nor have failed, nor wait for their group.
     places: BTreeSet<Place>,
+    /// The places that are taken out for now, and whether each would otherwise be among `places`.
+    reserved: BTreeMap<Place, bool>,
     /// The hash of each id, with its ticket. That takes less memory than the ids.
     ids: BTreeSet<(u64, u64)>,
     hasher: RandomState,
@@ -140,11 +142,35 @@ impl Line {
         let unreadable = self.unreadable.get(&decoder);
         let missed = unreadable.into_iter().flat_map(|unreadable| &unreadable.missed);
         let start = unreadable.map_or(Unbounded, |unreadable| Excluded(unreadable.passed));
-        missed.chain(self.places.range((start, Unbounded))).copied().take_while(move |(time, _)| *time <= now)
+        let places = missed.chain(self.places.range((start, Unbounded))).copied();
+
+        // A task without a due time is ready even if the clock has stepped back since it got its place.
+        let is_ready = move |(time, number): &Place| *time <= now || !self.slots[number].has_due_time;
+        places.take_while(move |(time, _)| *time <= now.max(self.last_push.0)).filter(is_ready)
     }
 
+    /// An upper bound for the number of ready tasks.
+    pub(super) fn places_len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Takes a ready task out of the line, until [`Line::unreserve`].
+    pub(super) fn reserve(&mut self, place: Place) {
+        self.reserved.insert(place, self.places.remove(&place));
+        for unreadable in self.unreadable.values_mut() {
+            unreadable.missed.remove(&place);
+        }
+    }
+
+    pub(super) fn unreserve(&mut self, place: Place) {
+        if self.reserved.remove(&place) == Some(true) {
+            self.enter(place);
+        }
+    }
+
+    /// Whether the task at `place` is in the line, or would be if it were not reserved.
     pub(super) fn has_place(&self, place: Place) -> bool {
-        self.places.contains(&place)
+        self.reserved.get(&place).copied().unwrap_or_else(|| self.places.contains(&place))
     }
 
     /// Returns when the next delayed task can go out.
@@ -266,19 +292,23 @@ impl Line {
     }
 
     fn enter(&mut self, place: Place) {
-        if self.places.insert(place) {
-            for unreadable in self.unreadable.values_mut().filter(|unreadable| place <= unreadable.passed) {
-                unreadable.missed.insert(place);
+        if let Some(has_place) = self.reserved.get_mut(&place) {
+            *has_place = true;
+        } else if self.places.insert(place) {
+            for unreadable in self.unreadable.values_mut() {
+                if place <= unreadable.passed && !unreadable.places.contains(&place) {
+                    unreadable.missed.insert(place);
+                }
             }
         }
     }
 
     fn leave(&mut self, place: Place) {
-        if self.places.remove(&place) {
-            for unreadable in self.unreadable.values_mut() {
-                unreadable.places.remove(&place);
-                unreadable.missed.remove(&place);
-            }
+        self.places.remove(&place);
+        self.reserved.entry(place).and_modify(|has_place| *has_place = false);
+        for unreadable in self.unreadable.values_mut() {
+            unreadable.places.remove(&place);
+            unreadable.missed.remove(&place);
         }
     }
 }

@@ -33,26 +33,23 @@ pub(super) struct Matcher {
     pub(super) line: Line,
     pub(super) races: Races,
     /// The calls that wait for a task, by their numbers.
-    sleepers: BTreeMap<u64, Sleeper>,
+    asleep: BTreeMap<u64, (Decoder, Waker)>,
+    asleep_by_decoder: HashMap<Decoder, usize>,
+    /// The calls that were woken and have not been polled since, each with the ticks since then. A task is kept for each.
+    woken: BTreeMap<u64, u32>,
     reservations: BTreeMap<Place, Reservation>,
-    /// Until when the sleepers leave the ready tasks to other stores.
+    /// Until when the sleeping calls leave the ready tasks to other stores.
     hesitates_until: Option<Timestamp>,
-    /// Whether the last tick has passed over a sleeper.
+    /// Whether the last tick has passed over a woken call.
     has_just_stalled: bool,
-    /// Whether a sleeper may have been woken, and not been polled since.
-    has_woken: bool,
-}
-
-struct Sleeper {
-    decoder: Decoder,
-    /// `None` once the call is woken.
-    waker: Option<Waker>,
-    ticks_awake: u32,
 }
 
 struct Reservation {
     call: Call,
-    ticks: u32,
+    /// The ticks during which the call could have been polled.
+    idle_ticks: u32,
+    /// The ticks during which its claim was on its way.
+    write_ticks: u32,
     /// Takes back the claim that the call has sent.
     undo: Option<Transaction>,
 }
@@ -62,19 +59,20 @@ impl Matcher {
         Self {
             line: Line::default(),
             races: Races::new(seed),
-            sleepers: BTreeMap::new(),
+            asleep: BTreeMap::new(),
+            asleep_by_decoder: HashMap::default(),
+            woken: BTreeMap::new(),
             reservations: BTreeMap::new(),
             hesitates_until: None,
             has_just_stalled: false,
-            has_woken: false,
         }
     }
 
-    /// Reserves a task for `call`, which then no longer sleeps.
+    /// Reserves a task for `call`.
     pub(super) fn reserve(&mut self, call: Call, now: Timestamp) -> Option<Place> {
-        let free = self.line.ready(call.decoder, now).filter(|place| !self.reservations.contains_key(place));
-        let place = self.races.choose(free, now)?;
-        self.reservations.insert(place, Reservation { call, ticks: 0, undo: None });
+        let place = self.races.choose(self.line.ready(call.decoder, now), now)?;
+        self.line.reserve(place);
+        self.reservations.insert(place, Reservation { call, idle_ticks: 0, write_ticks: 0, undo: None });
         Some(place)
     }
 
@@ -84,106 +82,124 @@ impl Matcher {
         own.map(|held| held.undo = Some(undo)).is_some()
     }
 
-    /// Ends the reservation of `call`. Returns the write that takes back its claim, unless a tick has done that.
-    pub(super) fn unreserve(&mut self, place: Place, call: Call) -> Option<Transaction> {
-        self.reservations.get(&place).filter(|held| held.call.number == call.number)?;
-        self.reservations.remove(&place)?.undo
+    /// Ends the reservation of `call`. Returns false if it has ended before.
+    pub(super) fn unreserve(&mut self, place: Place, call: Call) -> bool {
+        let is_own = self.reservations.get(&place).is_some_and(|held| held.call.number == call.number);
+        if is_own {
+            self.reservations.remove(&place);
+            self.line.unreserve(place);
+        }
+        is_own
     }
 
-    /// Lets `call` wait for a task. Returns its former waker, which the caller must drop without a lock.
-    pub(super) fn sleep(&mut self, call: Call, waker: Waker) -> Option<Waker> {
-        let sleeper = Sleeper { decoder: call.decoder, waker: Some(waker), ticks_awake: 0 };
-        self.sleepers.insert(call.number, sleeper)?.waker
+    /// Lets `call` wait for a task. It must have [left](Matcher::leave) its last wait.
+    pub(super) fn sleep(&mut self, call: Call, waker: Waker) {
+        self.asleep.insert(call.number, (call.decoder, waker));
+        *self.asleep_by_decoder.entry(call.decoder).or_default() += 1;
     }
 
-    /// Ends the sleep of `call`. Returns its waker as [`Matcher::sleep`] does.
-    pub(super) fn leave(&mut self, call: Call) -> Option<Waker> {
-        self.sleepers.remove(&call.number)?.waker
+    /// Ends the wait of the call with this `number`. Returns its waker, which the caller must drop without a lock.
+    pub(super) fn leave(&mut self, number: u64) -> Option<Waker> {
+        self.woken.remove(&number);
+        let (decoder, waker) = self.asleep.remove(&number)?;
+        match self.asleep_by_decoder.get_mut(&decoder) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(self.asleep_by_decoder.remove(&decoder)),
+        }
+        Some(waker)
     }
 
     /// Returns the wakers of the calls that have waited longest, one for each free task.
     pub(super) fn wake(&mut self, now: Timestamp) -> Vec<Waker> {
-        let called = self.sleepers_with_a_task(now);
-        if called.is_empty() {
-            self.hesitates_until = None;
-        } else if *self.hesitates_until.get_or_insert_with(|| now.after(self.races.hesitation())) <= now {
-            self.hesitates_until = None;
-            self.has_woken = true;
-            return Vec::from_iter(
-                called.iter().filter_map(|call| self.sleepers.get_mut(call)?.waker.take()),
-            );
+        let called = self.calls_with_a_task(now);
+        if !called.is_empty()
+            && *self.hesitates_until.get_or_insert_with(|| now + self.races.hesitation()) > now
+        {
+            return Vec::new();
         }
-        Vec::new()
+        self.hesitates_until = None;
+        self.wake_calls(&called)
     }
 
-    fn sleepers_with_a_task(&self, now: Timestamp) -> Vec<u64> {
-        // The decoders that have refused no task see the same line.
-        let mut lines = HashMap::default();
+    fn calls_with_a_task(&self, now: Timestamp) -> Vec<u64> {
         let mut called = Vec::new();
-        for (number, Sleeper { decoder, waker, .. }) in &self.sleepers {
+        if self.line.places_len() <= self.woken.len() {
+            return called;
+        }
+
+        // The decoders that have refused no task share a line, which includes the tasks of all other lines.
+        let mut lines = HashMap::default();
+        let mut hopeful = self.asleep.len();
+        for (number, (decoder, _)) in &self.asleep {
             let own = Some(*decoder).filter(|decoder| self.line.has_refused(*decoder));
-            let free = lines.entry(own).or_insert_with(|| {
-                self.line.ready(*decoder, now).filter(|place| !self.reservations.contains_key(place))
-            });
-            match free.next() {
-                Some(_) if waker.is_some() => called.push(*number),
-                None if own.is_none() => break,
-                _ => {}
+            let line = lines
+                .entry(own)
+                .or_insert_with(|| Some(self.line.ready(*decoder, now).skip(self.woken.len())));
+            match line.as_mut().map(Iterator::next) {
+                Some(Some(_)) => called.push(*number),
+                Some(None) if own.is_none() => break,
+                Some(None) => {
+                    *line = None;
+                    hopeful -= self.asleep_by_decoder[decoder];
+                }
+                None => {}
+            }
+            if hopeful == 0 {
+                break;
             }
         }
         called
     }
 
+    fn wake_calls(&mut self, numbers: &[u64]) -> Vec<Waker> {
+        let wakers = Vec::from_iter(numbers.iter().filter_map(|number| self.leave(*number)));
+        self.woken.extend(numbers.iter().map(|number| (*number, 0)));
+        wakers
+    }
+
+    fn wake_all(&mut self) -> Vec<Waker> {
+        self.wake_calls(&Vec::from_iter(self.asleep.keys().copied()))
+    }
+
     /// Returns when [`Matcher::wake`] has to be called even if nothing changes.
     pub(super) fn next_wake(&self, now: Timestamp) -> Option<Timestamp> {
-        let due = self.line.next_due(now).filter(|_| !self.sleepers.is_empty());
+        let due = self.line.next_due(now).filter(|_| !self.asleep.is_empty());
         due.into_iter().chain(self.hesitates_until).min()
     }
 
     /// Whether a call could stall with a task.
     pub(super) fn needs_tick(&self) -> bool {
-        self.has_woken || !self.reservations.is_empty()
+        !self.woken.is_empty() || !self.reservations.is_empty()
     }
 
     /// Passes over the calls that are no longer polled. Returns the calls to wake, and the writes that take back claims.
     pub(super) fn tick(&mut self, now: Timestamp) -> (Vec<Waker>, Vec<Transaction>) {
-        let count = self.sleepers.len();
-        self.sleepers.retain(|_, sleeper| {
-            sleeper.ticks_awake += u32::from(sleeper.waker.is_none());
-            sleeper.ticks_awake < TICKS_TO_STALL
+        let stalled = self.reservations.extract_if(.., |place, held| {
+            let is_writing =
+                held.undo.is_some() && self.line.has_place(*place) && held.write_ticks < TICKS_TO_WRITE;
+            *if is_writing { &mut held.write_ticks } else { &mut held.idle_ticks } += 1;
+            held.idle_ticks >= TICKS_TO_STALL.saturating_mul(2_u32.saturating_pow(held.call.stalls))
         });
-        let has_stalled = self.sleepers.len() < count;
+        let mut undone = Vec::new();
+        for (place, held) in Vec::from_iter(stalled) {
+            self.line.unreserve(place);
+            undone.extend(held.undo);
+        }
+
+        let count = self.woken.len();
+        self.woken.retain(|_, ticks| *ticks + 1 < TICKS_TO_STALL);
+        let has_stalled = self.woken.len() < count;
 
         // If the successor stalls too, a whole runtime probably has. Passing over one call for each tick would take too long.
-        let mut woken = if has_stalled && self.has_just_stalled { self.wake_all() } else { Vec::new() };
+        let wakers = if has_stalled && self.has_just_stalled { self.wake_all() } else { self.wake(now) };
         self.has_just_stalled = has_stalled;
-
-        let line = &self.line;
-        let stalled = self.reservations.extract_if(.., |place, held| {
-            held.ticks += 1;
-            let is_writing = held.undo.is_some() && line.has_place(*place);
-            let patience = TICKS_TO_STALL.saturating_mul(2_u32.saturating_pow(held.call.stalls));
-            held.ticks >= if is_writing { TICKS_TO_WRITE.max(patience) } else { patience }
-        });
-        let undone = Vec::from_iter(stalled.filter_map(|(_, held)| held.undo));
-
-        // These calls are woken at the beginning of a tick, so one tick is enough for them.
-        woken.extend(self.wake(now));
-        self.has_woken = false;
-        for sleeper in self.sleepers.values_mut().filter(|sleeper| sleeper.waker.is_none()) {
-            sleeper.ticks_awake = 1;
-            self.has_woken = true;
-        }
-        (woken, undone)
+        self.woken.values_mut().for_each(|ticks| *ticks += 1);
+        (wakers, undone)
     }
 
-    /// Returns all sleepers, and the writes that take back all claims which no worker has received.
+    /// Returns all sleeping calls, and the writes that take back all claims which no worker has received.
     pub(super) fn close(&mut self) -> (Vec<Waker>, Vec<Transaction>) {
         let undone = std::mem::take(&mut self.reservations).into_values().filter_map(|held| held.undo);
         (self.wake_all(), undone.collect())
-    }
-
-    fn wake_all(&mut self) -> Vec<Waker> {
-        self.sleepers.values_mut().filter_map(|sleeper| sleeper.waker.take()).collect()
     }
 }

@@ -123,6 +123,8 @@ impl Store {
 
     /// Like [`Store::queue`], but stores the tasks as in [`Store::table_with`].
     ///
+    /// If `read` captures a variable, keep the handle or clone it. Each new handle tries all unreadable tasks again.
+    ///
     /// # Errors
     ///
     /// The errors of [`Store::table`].

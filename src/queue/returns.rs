@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
@@ -42,7 +43,7 @@ impl Returns {
                     counts.done += 1;
                     let waiting = mem::take(&mut counts.waiting);
                     drop(counts);
-                    waiting.into_iter().for_each(Waker::wake);
+                    wake_all(waiting);
                 },
             );
         }
@@ -62,5 +63,12 @@ impl Returns {
             Poll::Pending
         })
         .await;
+    }
+}
+
+/// A waker runs the application's code. If it panics, the other calls still have to be woken.
+pub(super) fn wake_all(wakers: Vec<Waker>) {
+    for waker in wakers {
+        _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
     }
 }

@@ -7,6 +7,7 @@
 //! ```
 
 use std::future::poll_fn;
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::Poll;
@@ -30,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const SKIPS_PER_POLL: u32 = 64;
 
 impl<T: Send + 'static> Queue<T> {
-    /// Waits for the task that has been ready longest. The workers of one store are served in the order of their calls. The
+    /// Waits for the task that has been ready longest. A new task wakes the call of this store that has waited longest. The
     /// call keeps waiting during an outage of the cluster. Dropping it loses no task, and uses no attempt.
     ///
     /// Tasks that cannot be read as `T` are left to other workers, and [`Status::warnings`](crate::Status::warnings)
@@ -108,11 +109,19 @@ impl<T> Search<T> {
     }
 
     async fn wait_for_task(&mut self) -> Result<Reserved, Error> {
-        self.dispatcher.returns.settled().await;
-        self.is_sleeping = true;
-        let reserved = poll_fn(|context| self.dispatcher.reserve(self.call, Some(context.waker()))).await?;
-        self.is_sleeping = false;
-        Ok(reserved)
+        loop {
+            self.dispatcher.returns.settled().await;
+            let mut has_slept = false;
+            let reserved = poll_fn(|context| match mem::replace(&mut has_slept, true) {
+                true => Poll::Ready(None),
+                false => self.dispatcher.reserve(self.call, Some(context.waker())).map(Some),
+            });
+            self.is_sleeping = true;
+            if let Some(reserved) = reserved.await {
+                self.is_sleeping = false;
+                return reserved;
+            }
+        }
     }
 
     /// Returns `None` if the call has to look for another task.
@@ -145,7 +154,7 @@ impl<T> Search<T> {
         // If the call is dropped, the claim must be taken back before the contender goes, or it would count as lost. Variables
         // are dropped in the reverse of this order.
         let worker = Worker::new(store, &layout.workers, queue.claim_ttl, &dispatcher.worker_name)?;
-        let reserved = reserved;
+        let mut reserved = reserved;
         let claimed = ticket.claimed(worker.id());
         let write = layout.claim(&view, &task, claimed)?;
         if !reserved.set_undo(layout::end_claim(task.file.key(), claimed.to_string().as_bytes(), ticket)) {
@@ -161,7 +170,7 @@ impl<T> Search<T> {
                 Ok(claim)
             }
             Err(Error::CompareFailed { .. }) => {
-                reserved.lose(std::mem::replace(&mut self.has_lost_a_race, true));
+                reserved.lose(mem::replace(&mut self.has_lost_a_race, true));
                 Ok(None)
             }
             Err(error) => Err(error),

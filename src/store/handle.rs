@@ -309,6 +309,11 @@ pub(crate) trait Service: Any + Send + Sync {
         self.close();
     }
 
+    /// Whether the last writes of this service need leases. It is then closed before the service that ends them.
+    fn holds_leases(&self) -> bool {
+        false
+    }
+
     /// Whether writes of this service are still in progress. [`Store::shutdown`] waits briefly for them.
     fn is_writing(&self) -> bool {
         false
@@ -333,7 +338,8 @@ impl Services {
         let running = state.running.clone();
         // Unlock first: closing a service wakes tasks, which may call the store and need this lock.
         drop(state);
-        for service in &running {
+        let (first, last): (Vec<_>, Vec<_>) = running.iter().partition(|service| service.holds_leases());
+        for service in first.into_iter().chain(last) {
             close(service.as_ref());
         }
     }
