@@ -5,9 +5,10 @@ use serde::Serialize;
 use super::queue::{self, Contender};
 use crate::base::collections::sort;
 use crate::base::model::ids::{Index, Timestamp, millis};
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::base::node::contender::contender_id;
+use crate::base::node::meaning::WORKERS_NAME;
 use crate::state::tree::is_permanent;
 
 /// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
@@ -43,10 +44,10 @@ pub(crate) enum LockRole {
     Registered,
 }
 
-/// Returns all lock holders, waiters and registrations at and below `node`, skipping hidden directories. The
-/// entries of each lock are in queue order.
+/// Returns all lock holders, waiters and registrations at and below `node`, skipping hidden directories and
+/// the workers of queues in the tree `root`. The entries of each lock are in queue order.
 #[cfg(feature = "client")]
-pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
+pub(crate) fn list(root: &Node, node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     // The escaped name of a v3 key begins with `_`, although its client has not chosen to hide it.
     let is_listed =
         |node: &&Node| !node.is_hidden() || node.name().starts_with(crate::state::tree::v3::ESCAPE);
@@ -54,7 +55,7 @@ pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     let mut entries = Vec::new();
     let mut pending = vec![node];
     while let Some(node) = pending.pop() {
-        entries.extend(at(node, now));
+        entries.extend(at(root, node, now));
 
         // Reverse the children, so that they are popped in the order of their names.
         let first_child = pending.len();
@@ -64,9 +65,25 @@ pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     entries
 }
 
+/// Returns the queue in the tree `root` whose workers are stored at or directly above `path`. A worker's key has the form of
+/// a lock's contender, but all workers hold their claims at once, and deleting the key makes a task run again.
+pub(crate) fn queue_of_workers<'a>(root: &'a Node, path: &str) -> Option<&'a Node> {
+    possible_queues(path).filter_map(|dir| root.descendant(dir)).find(|dir| dir.has_queue_part(WORKERS_NAME))
+}
+
+/// Returns the directories that [`queue_of_workers`] examines, for a caller that has to fetch them first.
+pub(crate) fn possible_queues(path: &str) -> impl Iterator<Item = &str> {
+    let parts = std::iter::once(path).chain(key::parent(path));
+    parts.filter(|part| key::name(part) == WORKERS_NAME).filter_map(key::parent)
+}
+
 /// Returns the entries for `node` alone, without recursing: one entry if it is a registered file, or its
-/// holders and waiters if it is the directory of a lock.
-pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
+/// holders and waiters if it is the directory of a lock. The workers of a queue in the tree `root` are neither.
+pub(crate) fn at(root: &Node, node: &Node, now: Timestamp) -> Vec<LockListEntry> {
+    if queue_of_workers(root, node.key()).is_some() {
+        return Vec::new();
+    }
+
     let entry = |node: &Node| LockListEntry {
         key: node.key().clone(),
         state: LockRole::Registered,

@@ -6,6 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
+use crate::base::node::meaning::{TASKS_NAME, TICKETS_NAME};
 use crate::cli::args;
 use crate::cli::context::{CommandContext, process_name};
 use crate::cli::failure::{CommandFailure, exit, explain};
@@ -18,7 +19,7 @@ use crate::locks::job::driver::JobDriver;
 use crate::locks::job::planner::JobSpan;
 use crate::locks::listing::{self, LockRole};
 use crate::locks::{JobRun, Lock, Schedule};
-use crate::store::{Store, Waiter};
+use crate::store::{Store, Waiter, parse};
 
 /// If the lock cannot be renewed, the command receives SIGTERM shortly before the lock expires. That margin
 /// is the TTL divided by this number. With a larger margin, shorter outages of the cluster would stop the
@@ -197,13 +198,30 @@ fn wait_for_run(wrapper: &mut Wrapper, driver: &mut JobDriver) -> Result<Option<
     Ok(None)
 }
 
+/// Opens a mirror of `dir`. If `dir` could hold the workers of a queue, the mirror also gets the parts that tell whether it
+/// does, provided that the user may read them.
+fn mirror_for_listing(context: &CommandContext, dir: &str) -> Result<Store, CommandFailure> {
+    if let Ok(key) = parse(dir)
+        && let Some(queue) = listing::possible_queues(&key).next()
+    {
+        let [tasks, tickets] =
+            [TASKS_NAME, TICKETS_NAME].map(|part| format!("{}/{part}", queue.trim_end_matches('/')));
+        match context.connector()?.mirror(dir).mirror(&tasks).mirror(&tickets).connect() {
+            Err(Error::Unauthorized { .. }) => {}
+            store => return Ok(store?),
+        }
+    }
+    context.mirror(&[dir])
+}
+
 pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), CommandFailure> {
-    let store = context.mirror(&[&flags.dir])?;
-    let entries = match store.latest().wait()?.get(&flags.dir) {
+    let store = mirror_for_listing(context, &flags.dir)?;
+    let view = store.latest().wait()?;
+    let entries = match view.get(&flags.dir) {
         // A lock's directory is deleted when its last holder releases it, so a missing directory means no
         // locks.
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        node => listing::list(&node?, store.now()),
+        node => listing::list(view.root(), &node?, store.now()),
     };
 
     let mut out = io::BufWriter::new(io::stdout().lock());

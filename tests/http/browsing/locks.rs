@@ -48,3 +48,30 @@ fn the_list_has_only_readable_keys_up_to_the_limit() {
     assert_eq!((&all["stopped"], &site.get("locks?limit=2")["stopped"]), (&json!(null), &json!("matches")));
     assert_eq!(site.call("locks/other").0, 401);
 }
+
+#[test]
+fn the_workers_of_a_queue_are_no_locks() {
+    let site = Site::with(&[]);
+    let queue = site.store.queue::<u32>("/app/mail").unwrap().with_claim_ttl(TTL);
+    queue.push(&1).wait().unwrap();
+    let _claim = queue.claim().wait().unwrap();
+    let _locks =
+        ["/app/mail/mine", "/app/workers"].map(|key| site.store.lock(key).ttl(TTL).acquire().wait().unwrap());
+
+    let worker = site.store.list("/app/mail/workers").unwrap().remove(0);
+    for (dir, locks) in [
+        ("/", vec!["/app/mail/mine", "/app/workers"]),
+        ("/app/mail", vec!["/app/mail/mine"]),
+        ("/app/mail/workers", vec![]),
+        (worker.key().as_str(), vec![]),
+    ] {
+        let all = site.get(&format!("locks{dir}"));
+        assert_eq!((keys(&all["locks"]), &all["registrations"]), (locks, &json!([])), "{dir}");
+    }
+
+    let seen = json!({"index": site.store.index().get(), "modified": site.get("nodes/app/mail/workers")["node"]["modified"]});
+    let removal =
+        json!({"intent": {"drafts": [{"key": "/app/mail/workers", "kind": "remove", "seen": seen}]}});
+    let (_, review) = call_as(site.address, "", "POST", "/spinney/v1/review", Some(removal));
+    assert_eq!(review["ending"], json!([{"key": "/app/mail", "state": "works"}]), "{review}");
+}

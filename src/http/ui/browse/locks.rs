@@ -17,7 +17,7 @@ pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let &BrowseRequest { node: top, now, format: NodeFormat { root, settings, visible }, limit, .. } =
         request;
     let mut nodes = std::iter::once(top).chain(visible.below(top));
-    let entries = nodes.by_ref().take(NODES_MAX).flat_map(|node| listing::at(node, now));
+    let entries = nodes.by_ref().take(NODES_MAX).flat_map(|node| listing::at(root, node, now));
     let mut readable = entries.filter(|entry| visible.contains(&entry.file) && is_kept_alive(&entry.file));
 
     let mut locks = BTreeMap::<_, Vec<_>>::new();

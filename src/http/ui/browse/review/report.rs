@@ -175,11 +175,16 @@ fn describe_content(dir: &Node, visible: &Visibility) -> Value {
     json!({"keys": files, "directories": directories, "size": bytes})
 }
 
-/// Describes the lock or the registration to which the leased `file` belongs.
+/// Describes the lock, the registration or the queue to which the leased `file` belongs.
 fn describe_ending(file: &Node, view: &View, settings: &Outline) -> Value {
+    if let Some(queue) = listing::queue_of_workers(view.root(), file.key()) {
+        return json!({"key": queue.key().as_str(), "state": "works"});
+    }
+
     // Only the directory of a lock tells whether a contender holds it or waits for it.
     let parent = key::parent(file.key()).and_then(|path| view.root().descendant(path));
-    let mut entries = [file].into_iter().chain(parent).flat_map(|node| listing::at(node, view.time()));
+    let mut entries =
+        [file].into_iter().chain(parent).flat_map(|node| listing::at(view.root(), node, view.time()));
     let Some(entry) = entries.find(|entry| entry.file.is_same(file)) else {
         return json!({"key": file.key().as_str(), "state": listing::LockRole::Registered});
     };

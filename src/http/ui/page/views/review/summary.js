@@ -3,7 +3,9 @@
 import { formatCount, formatDuration, formatNumber, h } from "../../lib/index.js";
 import { inlineText, keyText, notice } from "../../parts/index.js";
 
-const ENDING_LABELS = { holds: "Lock", waits: "Waiter for the lock", registered: "Registration" };
+const ENDING_LABELS = {
+  holds: "Lock", waits: "Waiter for the lock", registered: "Registration", works: "Claim in the queue",
+};
 
 /**
  * Renders a line such as "2 keys created, 1 key deleted".
