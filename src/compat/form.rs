@@ -30,7 +30,7 @@ impl<'a> Parameters<'a> {
     }
 
     /// Returns the names of all parameters.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "http")]
     pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().map(|(name, _)| &**name)
     }

@@ -77,6 +77,7 @@ pub(crate) struct ApiContext {
     memory: MemoryBudget,
     threads: Threads,
     mirrors: Mirrors,
+    pub(super) queue_census: super::routes::queues::gauges::SharedCensus,
     #[cfg(feature = "ui")]
     pub(super) peers: super::ui::browse::cluster::PeerStatuses,
     #[cfg(feature = "v3")]
@@ -116,6 +117,7 @@ impl ApiContext {
             memory: MemoryBudget::new(&limits),
             threads: Threads::new(),
             mirrors: Mirrors::new(),
+            queue_census: Arc::default(),
             #[cfg(feature = "ui")]
             peers: Default::default(),
             #[cfg(feature = "v3")]

@@ -20,6 +20,10 @@ use crate::engine::LatencyHistogram;
 #[cfg(feature = "tls")]
 use crate::tls::validity::Expiry;
 
+/// Marks a request that has arrived at a listener for monitoring, whose clients must learn no keys.
+#[derive(Clone, Copy)]
+pub(super) struct MonitoringListener;
+
 /// Builds the response to `/metrics`. It contains the request statistics, the caller's own metrics in `text`,
 /// and the resource usage of the process.
 pub(super) fn response(requests: &RequestMetrics, mut text: MetricsText) -> ApiResponse {

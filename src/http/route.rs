@@ -17,6 +17,8 @@ pub(crate) enum Route<'a> {
     Revert(&'a [u8]),
     Settings(&'a [u8]),
     Verdict(&'a [u8]),
+    Queues(&'a [u8]),
+    Tasks(&'a [u8]),
     Snapshot,
     Transaction,
     Undo,
@@ -82,6 +84,8 @@ const ROUTES_WITH_ARGUMENT: &[(&str, RouteWithArgument)] = &[
     ("/spinney/v1/revert", |key| Route::Revert(key)),
     ("/spinney/v1/settings", |key| Route::Settings(key)),
     ("/spinney/v1/verdict", |key| Route::Verdict(key)),
+    ("/spinney/v1/queues", |key| Route::Queues(key)),
+    ("/spinney/v1/tasks", |key| Route::Tasks(key)),
     ("/livez", |check| Route::Probe(Probe::Liveness, check)),
     ("/readyz", |check| Route::Probe(Probe::Readiness, check)),
     #[cfg(feature = "ui")]

@@ -11,7 +11,7 @@ use axum::http::{Method, Request, Response, StatusCode};
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
-use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
+use super::routes::{probes, queues, settings, snapshot, status, store_metrics, transaction, verdict};
 use super::transport::busy_poll::Load;
 use super::transport::connection::{CertificateUser, Handler, HandlerFuture};
 use super::transport::hosts::{HostWhitelist, RefusedHost};
@@ -196,12 +196,14 @@ async fn dispatch(
         Route::Undo => Box::pin(keys::undo::handle(context, parts)).await,
         Route::Settings(directory) => Box::pin(settings::handle(context, parts, directory)).await,
         Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
+        Route::Queues(key) => Box::pin(queues::handle_queues(context, parts, key)).await,
+        Route::Tasks(key) => Box::pin(queues::handle_tasks(context, parts, key)).await,
         Route::Snapshot => Box::pin(snapshot::handle(context, parts)).await,
         Route::Transaction => Box::pin(transaction::handle(context, parts, body)).await,
         Route::Leader => Box::pin(members::handle_transfer(context, parts, body)).await,
         Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
         // As in etcd, `/metrics` accepts every HTTP method.
-        Route::Metrics => Box::pin(store_metrics::handle(context)).await,
+        Route::Metrics => Box::pin(store_metrics::handle(context, parts)).await,
         Route::Status(report) => Box::pin(status::handle(context, parts, report)).await,
         Route::Probe(probe, check) => {
             let member = probes::ProbedMember::Serving(context);

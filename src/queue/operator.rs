@@ -8,7 +8,7 @@ use super::layout::QueueView;
 use super::line::Line;
 use crate::base::model::edit::Attribution;
 use crate::error::Error;
-use crate::state::tree::{AttributedTransaction, Transaction};
+use crate::state::tree::{AttributedTransaction, Check, Command, Transaction};
 use crate::store::{Store, Waiter};
 use crate::typed::convert::names;
 use crate::typed::table::refuse_write_in_transaction;
@@ -21,6 +21,7 @@ pub(crate) struct Operator {
     store: Store,
     dispatcher: Arc<Dispatcher>,
     attribution: Attribution,
+    conditions: Vec<Check>,
 }
 
 impl<T> Queue<T> {
@@ -51,20 +52,32 @@ impl<T> Queue<T> {
     fn operator(&self) -> Result<Operator, Error> {
         refuse_write_in_transaction(self.store())?;
         let dispatcher = Arc::clone(self.shared.dispatcher()?);
-        Ok(Operator { store: self.store().clone(), dispatcher, attribution: Attribution::default() })
+        Ok(Operator {
+            store: self.store().clone(),
+            dispatcher,
+            attribution: Attribution::default(),
+            conditions: Vec::new(),
+        })
     }
 }
 
 impl Operator {
-    /// The history shows the writes with this `attribution`.
+    /// The history shows the writes with this `attribution`. They fail with [`Error::CompareFailed`] unless the `conditions` hold.
     #[cfg(feature = "http")]
     pub(crate) fn new(
         store: &Store,
         dir: crate::base::model::key::Key,
         attribution: Attribution,
+        conditions: Vec<Check>,
     ) -> Result<Self, Error> {
         let dispatcher = Dispatcher::of(store, &super::layout::Layout::new(dir)?)?;
-        Ok(Self { store: store.clone(), dispatcher, attribution })
+        Ok(Self { store: store.clone(), dispatcher, attribution, conditions })
+    }
+
+    /// Whether the queue has a task with this `id`, according to local memory.
+    #[cfg(feature = "http")]
+    pub(crate) fn contains(&self, id: &str) -> Result<bool, Error> {
+        self.dispatcher.read(|line, queue| line.find(queue, &names::encode(id)).is_some())
     }
 
     /// See [`Queue::cancel`].
@@ -133,8 +146,9 @@ impl Operator {
                 advance_to: None,
                 attribution: self.attribution.clone(),
             };
-            match self.store.engine().submit(write.into()).await {
-                Err(Error::CompareFailed { .. }) => {}
+            match self.store.engine().submit(Command::from(write).only_if(self.conditions.clone())).await {
+                Err(Error::CompareFailed { key, .. })
+                    if self.conditions.iter().all(|check| check.key != key) => {}
                 result => return result.map(|()| true),
             }
         }

@@ -21,6 +21,7 @@ mod hosts;
 #[cfg(unix)]
 mod manual;
 mod permissions;
+mod queues;
 #[cfg(feature = "testing")]
 mod quorum;
 mod replay;

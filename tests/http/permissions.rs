@@ -62,6 +62,10 @@ fn requests_beyond_the_roles_of_a_user_are_refused_and_change_nothing() {
             "GET /v2/keys/exact?recursive=true",
             "DELETE /v2/keys/exact?recursive=true",
             "GET /spinney/v1/settings/exact",
+            "GET /spinney/v1/queues/exact",
+            "GET /spinney/v1/tasks/exact",
+            "POST /spinney/v1/tasks/exact?cancel=a",
+            "POST /spinney/v1/tasks/public?retry_failed=true",
             &format!("POST /spinney/v1/revert/exact?index={index}"),
             // These need the role `root`.
             "GET /v2/auth/users",

@@ -6,6 +6,7 @@
 //! | [`snapshot`] | sends a backup |
 //! | [`settings`] | describes the typed settings that applications read from a directory |
 //! | [`verdict`] | tells a writer whether those applications have accepted its edit |
+//! | [`queues`] | lists queues and their tasks, and cancels and retries tasks |
 //! | [`status`] | reports health, version and statistics |
 //! | [`probes`] | serves `/livez` and `/readyz` |
 //! | [`store_metrics`] | serves `/metrics` |
@@ -43,6 +44,7 @@
 //! handle that status.
 
 pub(super) mod probes;
+pub(super) mod queues;
 pub(super) mod settings;
 pub(super) mod snapshot;
 pub(super) mod status;

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use axum::http::request::Parts;
+
+use super::queues;
 use crate::http::ETCD_VERSION;
 use crate::http::context::ApiContext;
 use crate::http::metrics::{self, MetricsText, RequestCount};
@@ -16,12 +19,13 @@ use crate::settings;
 use crate::store::Status;
 
 /// Handles a request to `/metrics`.
-pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
     let status = context.status().await;
     let mut text = MetricsText::default();
     write_store(&mut text, context, &status);
     write_members(&mut text, &MembersAndLeader::of(context));
     write_settings(&mut text, context).await;
+    queues::gauges::write(&mut text, context, parts).await;
     #[cfg(feature = "tls")]
     write_certificates(&mut text, context);
 

@@ -91,6 +91,7 @@ fn key_requests(dir: &str) -> Vec<(String, Value)> {
         plain(&format!("PUT /v2/keys{dir}/v2?value=1")),
         plain(&format!("PUT /v2/keys{dir}/guarded/v2?value=1")),
         plain(&format!("POST /v2/keys{dir}/queue?value=1")),
+        plain("POST /spinney/v1/tasks/app/mail?retry_failed=true"),
         (
             "POST /spinney/v1/txn".to_owned(),
             json!({"operations": [{"set": format!("{dir}/txn"), "value": "1"}]}),
@@ -189,6 +190,9 @@ impl LaggingCluster {
         let lagging = (leader + 1 + random.below(2) as usize) % 3;
         let store = self.cluster.store(leader);
         let address = self.addresses[lagging];
+
+        let queue = store.queue::<u32>("/app/mail").unwrap();
+        wait_until("the queue exists", || queue.task(&1).id("only").push().wait().is_ok());
 
         let old = &format!("{dir}-old");
         for name in ["put", "delete", "txn"] {

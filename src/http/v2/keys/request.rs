@@ -206,7 +206,7 @@ impl ParameterReader<'_> {
     }
 
     /// Reads the parameter `note`, in which a user explains a write. Returns `None` if it is absent or empty.
-    pub(super) fn note(&self) -> Result<Option<String>, ApiError> {
+    pub(crate) fn note(&self) -> Result<Option<String>, ApiError> {
         let note = self.read("note", |note| String::from_utf8(note.to_vec()).ok());
         let note = note.map_err(|()| ApiError::without_index(209, "the note is not UTF-8"))?;
         Ok(note.filter(|note| !note.is_empty()))
