@@ -264,6 +264,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
         Command::Lock(lock) => wrap::exit_as(commands::lock::run(&context, &lock)?),
         Command::Register(register) => wrap::exit_as(commands::register::run(&context, &register)?),
         Command::Locks(locks) => commands::lock::list(&context, &locks),
+        Command::Queue(queue) => commands::queue::run(&context.prompting_on_terminal(), &queue),
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
         Command::Diff(diff) => commands::diff::run(&context.prompting_on_terminal(), &diff),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),
@@ -296,6 +297,7 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Command
         | Command::Revert(_)
         | Command::Settings(_)
         | Command::Locks(_)
+        | Command::Queue(_)
         | Command::Snapshot(SnapshotCommand::Status { .. }) => (true, "use simple or json"),
         Command::Export(export) => {
             let is_json = export.format == TextFormat::Json;

@@ -40,11 +40,11 @@ fn tool_of(command: &super::args::Command) -> Option<catalogue::Tool> {
         Backup(_) | Recover(_) => Some(Tool::RestoreWhole),
         // These read through a mirror.
         Run(_) | Render(_) => Some(Tool::CutOffMirror),
-        // These treat all keys alike, create keys of a kind that the model has, or concern no keys.
+        // These treat all keys alike, write keys of a kind that the model has, or concern no keys.
         Get(_) | Ls(_) | Set(_) | Mk(_) | Update(_) | Rm(_) | Rmdir(_) | Mkdir(_) | Setdir(_)
-        | Updatedir(_) | Watch(_) | ExecWatch(_) | Lock(_) | Register(_) | Locks(_) | Settings(_)
-        | Serve(_) | Proxy(_) | ClusterHealth(_) | Member(_) | MoveLeader(_) | User(_) | Role(_)
-        | Auth(_) | Completions(_) => None,
+        | Updatedir(_) | Watch(_) | ExecWatch(_) | Lock(_) | Register(_) | Locks(_) | Queue(_)
+        | Settings(_) | Serve(_) | Proxy(_) | ClusterHealth(_) | Member(_) | MoveLeader(_) | User(_)
+        | Role(_) | Auth(_) | Completions(_) => None,
     }
 }
 

@@ -29,6 +29,7 @@ mod operating;
 mod outgoing;
 mod own;
 mod processes;
+mod queues;
 mod rare_options;
 #[cfg(all(target_os = "linux", feature = "settings-file"))]
 mod readme;

@@ -12,6 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Edit settings and whole directories", &["edit", "settings", "import", "export"]),
     ("See and undo edits", &["history", "diff", "undo", "revert"]),
     ("Serve other programs", &["run", "lock", "locks", "register", "render", "exec-watch"]),
+    ("Operate queues", &["queue"]),
     ("Operate a cluster", &["cluster-health", "member"]),
     ("Control access", &["user", "role", "auth"]),
     ("Back up and recover", &["snapshot", "backup", "recover"]),

@@ -19,8 +19,8 @@ use clap::{Args, Parser};
 
 pub(crate) use commands::{
     AuthCommand, Backup, ClusterHealth, Command, Completions, Diff, Directory, Edit, ExecWatch, Export, Get,
-    GrantRole, History, Import, ImportMode, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm, Rmdir,
-    RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Undo, Update,
+    GrantRole, History, Import, ImportMode, Ls, MemberCommand, Mk, Proxy, QueueCommand, Recover, Revert, Rm,
+    Rmdir, RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Undo, Update,
     UserCommand, Watch, env_prefix,
 };
 pub(crate) use commands::{Lock, Locks, OnChange, Register, Render, Run, Supervision};

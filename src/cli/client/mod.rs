@@ -24,6 +24,7 @@ mod history;
 mod keys;
 mod members;
 mod proxies;
+mod queues;
 mod request;
 mod settings;
 mod tls;
@@ -40,6 +41,7 @@ pub(crate) use keys::{
     GetRequest, KeysResponse, NodeRole, PrevExist, PutRequest, RemoveRequest, ResponseNode, Watcher,
 };
 pub(crate) use members::Member;
+pub(crate) use queues::{ListedTask, QueueCounts, TaskChange, TaskField};
 pub(crate) use request::{Deadline, Request, Response};
 pub(crate) use settings::{ChangeRange, VerdictResponse, whole_directory};
 pub(crate) use tls::ClientTlsFiles;

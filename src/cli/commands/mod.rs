@@ -10,6 +10,7 @@
 //! | follow changes | `watch`, `render` |
 //! | inspect and undo edits | `history`, `diff`, `settings` |
 //! | run another program, using `cli/wrap/` | `run`, `lock`, `register` |
+//! | list, cancel and retry tasks | `queue` |
 //! | copy keys from and to files, using `cli/transfer/` | `import`, `export` |
 //! | back up and recover | `backup`, `snapshot`, `recover` |
 //! | operate a cluster | `member`, `health`, `auth` (with users and roles) |
@@ -44,6 +45,7 @@ pub(super) mod history;
 pub(super) mod import;
 pub(super) mod lock;
 pub(super) mod member;
+pub(super) mod queue;
 pub(super) mod read;
 pub(super) mod recover;
 pub(super) mod register;

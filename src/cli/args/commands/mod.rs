@@ -9,6 +9,7 @@ mod backups;
 mod cluster;
 mod extra;
 mod keys;
+mod queue;
 mod render;
 mod wrappers;
 
@@ -22,6 +23,7 @@ pub(crate) use extra::{
     env_prefix,
 };
 pub(crate) use keys::{Directory, ExecWatch, Get, Ls, Mk, Rm, Rmdir, Set, Update, Watch};
+pub(crate) use queue::QueueCommand;
 pub(crate) use render::Render;
 pub(crate) use wrappers::{Lock, Locks, OnChange, Register, Run, Supervision};
 
@@ -71,6 +73,9 @@ pub(crate) enum Command {
     Render(Render),
     /// List the holders and waiters of locks, and registered keys
     Locks(Locks),
+    /// List queues and their tasks, and cancel or retry tasks
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Edit a value or a directory in an editor
     Edit(Edit),
     /// List the edits of a key or directory, with their authors
