@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch } from "./support/browser.js";
 import { PROGRAM, eventually, example, start, startCluster } from "./support/cluster.js";
+import { createQueue } from "./support/queues.js";
 import { client } from "./support/store.js";
 import { DESKTOP, PHONE, button, edit, go, logIn, openTab, see } from "./support/tab.js";
 
@@ -42,6 +43,13 @@ await store.txn([
   { set: "/app/greting", value: "Hello" },
   { set: "/uploads/invoice\u202Efdp.exe", value: "<b>first line</b>\r\nsecond line\0" },
   ...Array.from({ length: 1200 }, (_, i) => session(i)),
+]);
+
+await createQueue(store, "/mail", [
+  { id: "receipt-8812", group: "ann", reason: "550 the mailbox does not exist" },
+  { id: "receipt-8813", worker: "web-1:4107", fields: { to: "bob@example.com", token: "hunter2" } },
+  { id: "reminder-17", delayMs: 7_200_000 },
+  { id: "welcome-204", fields: { to: "eve@example.com", subject: "Welcome to the shop" } },
 ]);
 
 // These programs provide the content of the Settings and Locks views.
@@ -95,6 +103,8 @@ const SCENES = {
   search: (page) => go(page, "search?q=db"),
   settings: (page) => go(page, "settings/app"),
   locks: (page) => go(page, "locks"),
+  queues: (page) => go(page, "queues"),
+  tasks: (page) => go(page, "queues/mail"),
   cluster: (page) => go(page, "cluster"),
   async editor(page) {
     await edit(page, "/shop/banner", "Free shipping until Monday");

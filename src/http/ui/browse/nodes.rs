@@ -232,6 +232,7 @@ fn describe(format: NodeFormat<'_>, node: &Node, value_bytes: usize, reveal: boo
         // The root gets no count of children, because it would include the internal directory `/_spinney`.
         let may_count = visible.may_read_all_below(key) && !key.is_root();
         fields["count"] = if may_count { children.len().into() } else { Value::Null };
+        fields["queue"] = (node.is_queue() && visible.may_read_all_below(key)).then_some(true).into();
         return fields;
     }
 

@@ -20,9 +20,10 @@ KEY_VIEWS.set("keys", keysView);
 KEY_VIEWS.set("history", (route) => renderDeferred((views) => views.historyView(route)));
 KEY_VIEWS.set("settings", (route) => renderDeferred((views) => views.settingsView(route)));
 KEY_VIEWS.set("locks", (route) => renderDeferred((views) => views.locksView(route)));
+KEY_VIEWS.set("queues", (route) => renderDeferred((views) => views.queuesView(route)));
 KEY_VIEWS.set("search", (route) => renderDeferred((views) => views.searchView(route)));
 
-const TABS = ["keys", "history", "settings", "locks", "cluster"];
+const TABS = ["keys", "history", "settings", "locks", "queues", "cluster"];
 
 /** Renders the whole page. */
 export function shell() {
@@ -83,9 +84,9 @@ function topBar(route) {
  * @param {number} problemCount
  */
 function tab(view, route, problemCount) {
-  // Most tabs keep the selected key. The Locks tab starts at the root, because locks are rarely stored below
-  // the key that the user was looking at.
-  const key = view === "locks" || view === "cluster" ? "/" : route.key;
+  // Most tabs keep the selected key. Locks and Queues start at the root, because those are rarely stored
+  // below the key that the user was looking at.
+  const key = ["locks", "queues", "cluster"].includes(view) ? "/" : route.key;
 
   return h("a", { href: viewUrl(view, key), "aria-current": view === route.view ? "page" : undefined },
     capitalize(view),

@@ -17,6 +17,7 @@
  * @property {string} [base64]
  * @property {boolean} [dir]
  * @property {number} [count] The number of a directory's direct children, if the user may read them all.
+ * @property {boolean} [queue] Whether the directory is a queue that the user may read.
  * @property {number} [size] The size of the whole value in bytes.
  * @property {boolean} [cut] Whether the value was truncated for a list.
  * @property {boolean} [secret] Whether an application has declared the value as a secret.
@@ -130,7 +131,7 @@
  * @property {number} [total] The number of changes, of which `changes` is one page.
  * @property {KeyChange[]} [changes]
  * @property {Record<string, number>} [keys] How many keys are `created`, `changed`, `deleted` and so on.
- * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
+ * @property {{key: string, state: "holds" | "waits" | "registered" | "works", value?: string}[]} [ending]
  * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
  * @property {ExpiringDirectory[]} [expires_with] The directories whose TTLs will newly end written keys.
  * @property {string[]} [outlives] The directories whose TTLs will no longer do so.
@@ -201,6 +202,26 @@
  */
 
 /** @typedef {{key: string, contenders: Contender[]}} NamedLock */
+
+/** @typedef {"ready" | "delayed" | "running" | "failed"} TaskState */
+
+/** @typedef {{key: string, oldest_ready_age_ms?: number} & Record<TaskState, number>} QueueCounts */
+
+/**
+ * A task in a queue.
+ * @typedef {object} Task
+ * @property {string} id
+ * @property {TaskState} state
+ * @property {number} attempts
+ * @property {number} pushed
+ * @property {string} [group]
+ * @property {number} [due] When a delayed task becomes ready.
+ * @property {string} [worker] Who runs a running task.
+ * @property {string} [reason] Why a failed task has failed.
+ * @property {string} [key] Where the content is stored, unless another writer has removed it.
+ * @property {(Content & {name: string, secret?: boolean, cut?: boolean})[]} [fields]
+ * @property {boolean} [cut] Whether the task has further fields.
+ */
 
 /**
  * A lease of etcd's v3 API, with its granted `ttl` in seconds and the number of its listed `keys`.

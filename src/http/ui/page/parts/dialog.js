@@ -11,6 +11,7 @@ import { inlineText } from "./text.js";
  * @property {Child} body
  * @property {Child} [footer] Content beside the buttons.
  * @property {string} submitLabel
+ * @property {string} [dismissLabel] Replaces "Cancel", if that could be mistaken for the action.
  * @property {boolean} [isBlocked] Disables the submit button.
  * @property {boolean} [isDangerous] Colours the submit button as a warning.
  * @property {boolean} [hidesError] Hides the error of the last `submit`, because the body knows better.
@@ -156,7 +157,7 @@ function dialog(form) {
       h("div.body", { tabindex: form.isWide ? 0 : undefined }, status, form.body),
       h("div.footer",
         form.footer,
-        button("Cancel", closeDialog),
+        button(form.dismissLabel ?? "Cancel", closeDialog),
         h(`button.button.${submitClass}`, { "aria-disabled": isDisabled }, form.submitLabel),
       ),
     ),

@@ -26,6 +26,7 @@ export function maskedSecret() {
  */
 export function valuePreview(node) {
   if (node.unreadable) return h("span.muted", "no permission");
+  if (node.queue) return h("span.muted", "queue");
   if (node.dir) return node.count !== undefined && h("span.muted", formatCount(node.count, "key"));
   if (node.secret) return maskedSecret();
   if (node.base64 !== undefined) return h("code.muted", toHex(bytesOf(node).slice(0, HEX_BYTES_PER_LINE)));

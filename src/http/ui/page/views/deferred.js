@@ -7,6 +7,7 @@ export { historyView } from "./history/edits.js";
 export { openDownloadDialog, openNewKeyDialog, openTargetDialog, openTtlDialog } from "./keys/dialogs.js";
 export { editor } from "./keys/editor.js";
 export { locksView } from "./locks.js";
+export { queueContent, queuesView } from "./queues/queues.js";
 export { openReview, unsavedBar } from "./saving.js";
 export { searchView } from "./search.js";
 export { settingsView } from "./settings.js";

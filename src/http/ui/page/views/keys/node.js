@@ -1,11 +1,11 @@
-// The Keys view. It shows the selected key as a directory, as a value, or in the editor.
+// The Keys view. It shows the selected key as a directory, a queue or a value, or in the editor.
 
 import {
   ERROR_CODE, addDraft, addNewDraft, apiPath, deletionAbove, drafts, formatCount, h, isWithin, mayCreateIn,
   mayRead, mayWrite, pendingDrafts, query, subtreeKey, viewUrl, withdrawDraft,
 } from "../../lib/index.js";
 import {
-  button, copyButton, emptyState, heading, keyLink, maskedSecret, notice, valueCard, whenLoaded,
+  button, copyButton, emptyState, heading, keyLink, maskedSecret, notice, section, valueCard, whenLoaded,
 } from "../../parts/index.js";
 import { deferred, deferredAction, preloadDeferred, renderDeferred } from "../loader.js";
 import { directoryActions, directoryTable, newKeyButton } from "./directory.js";
@@ -39,6 +39,11 @@ export function keysView({ key }) {
 
   /** @param {Listing} listing */
   function content(listing) {
+    if (listing.node.queue) {
+      const hint = "The queue writes these keys. To change a task, use the buttons above.";
+      const stored = section("Stored keys", hint, directoryTable(listing, options, setOptions));
+      return [renderDeferred((views) => views.queueContent(key)), stored];
+    }
     if (listing.node.dir) return directoryTable(listing, options, setOptions);
     if (!isMasked) return valueCard(listing.node, deferred.views?.colouredText);
 
