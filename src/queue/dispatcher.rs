@@ -6,8 +6,8 @@
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -59,9 +59,10 @@ pub(super) struct Dispatcher {
     pub(super) worker_name: String,
     pub(super) returns: Arc<Returns>,
     calls: AtomicU64,
+    handles: AtomicUsize,
     state: Mutex<DispatcherState>,
-    /// Started by the first claim.
-    subscription: Mutex<Option<Subscription>>,
+    /// It also keeps the line from holding on to the tickets of finished tasks.
+    subscription: OnceLock<Subscription>,
 }
 
 struct DispatcherState {
@@ -127,7 +128,8 @@ impl Dispatcher {
             worker_name: format!("{}:{}", host_name().unwrap_or_default(), std::process::id()),
             returns: Arc::default(),
             calls: AtomicU64::new(0),
-            subscription: Mutex::new(None),
+            handles: AtomicUsize::new(0),
+            subscription: OnceLock::new(),
             state: Mutex::new(DispatcherState {
                 matcher: Matcher::new(RandomState::new().hash_one(0)),
                 is_closed: false,
@@ -139,6 +141,11 @@ impl Dispatcher {
                 unsent: Vec::new(),
             }),
         });
+        let listener = Listener(Arc::downgrade(&dispatcher));
+        let watch = store.watch(&layout.dir).recursive().signal().start()?;
+        let subscription = watch.on_event(move |_| listener.on_change());
+        _ = dispatcher.subscription.set(subscription.map_err(|source| Error::NoThread { source })?);
+
         all.insert(layout.dir.to_string(), Arc::clone(&dispatcher));
         drop(all);
         Ok(dispatcher)
@@ -151,17 +158,8 @@ impl Dispatcher {
         Ok(read(&current.state.matcher.line, &current.queue))
     }
 
-    pub(super) fn new_call(self: &Arc<Self>, decoder: Decoder) -> Result<Call, Error> {
+    pub(super) fn new_call(&self, decoder: Decoder) -> Result<Call, Error> {
         self.store.engine().check_process()?;
-        let mut subscription = self.subscription.lock();
-        if subscription.is_none() {
-            let watch = self.store.watch(&self.layout.dir).recursive().signal().start()?;
-            let listener = Listener(Arc::downgrade(self));
-            let started = watch.on_event(move |_| listener.on_change());
-            // A failure has dropped the listener, although the store is open.
-            let started = started.inspect_err(|_| self.state.lock().is_closed = false);
-            *subscription = Some(started.map_err(|source| Error::NoThread { source })?);
-        }
         Ok(Call { number: self.calls.fetch_add(1, Ordering::Relaxed), decoder, stalls: 0 })
     }
 
@@ -215,12 +213,24 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn forget_decoder(self: &Arc<Self>, decoder: Decoder) {
-        if self.is_usable() {
-            let mut current = self.current();
-            current.state.matcher.line.forget(decoder);
-            self.dispatch(current);
+    /// Counts the handle of a worker, until [`Dispatcher::forget_handle`].
+    pub(super) fn note_handle(&self) {
+        self.handles.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Cleans up after a worker's handle and all its clones and claims are gone.
+    pub(super) fn forget_handle(self: &Arc<Self>, decoder: Decoder) {
+        if !self.is_usable() {
+            return;
         }
+        let mut current = self.current();
+        if let Decoder::Closure(_) = decoder {
+            current.state.matcher.line.forget(decoder);
+        }
+        let is_last = self.handles.fetch_sub(1, Ordering::Relaxed) == 1;
+        let cleanup = is_last.then(|| current.queue.cleanup()).flatten();
+        self.dispatch(current);
+        self.returns.send(&self.store, cleanup, SubmitMode::Normal);
     }
 
     /// A forked child may find the mutex locked forever, and must not write for its parent.

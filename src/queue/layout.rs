@@ -14,10 +14,10 @@
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
-use crate::base::node::Node;
 use crate::base::node::contender::{contender_id, decode_contender};
 use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::node::ticket::{Status, Ticket};
+use crate::base::node::{Children, Node};
 use crate::error::Error;
 use crate::state::tree::{
     Check, Delete, Expect, Facts, Operation, Purpose, PutCommand, Role, Transaction, Value,
@@ -101,6 +101,19 @@ impl QueueView {
     /// Returns the contender that was created at `index`. A copy of a contender does not count.
     pub(super) fn worker(&self, index: Index) -> Option<&Node> {
         self.workers.as_ref()?.child(&name_of(index.get())).filter(|worker| worker.created() == index)
+    }
+
+    /// Returns the write that removes the directories of a drained queue. That of the tickets stays, because it records that
+    /// this is a queue, and so keeps an import from bringing finished tasks back.
+    pub(super) fn cleanup(&self) -> Option<Transaction> {
+        let is_empty = |dir: &&Node| dir.entries().is_some_and(Children::is_empty);
+        self.order.as_ref().filter(is_empty).filter(|order| order.facts().role() == Some(Role::QueuePart))?;
+        let empty = [&self.tasks, &self.claims, &self.workers].into_iter().flatten().filter(is_empty);
+        let remove =
+            |dir: &Node| Delete { key: dir.key().clone(), dir: true, recursive: false, condition: None };
+        let operations = empty.map(|dir| Operation::Delete(remove(dir))).collect();
+        let write = Transaction { purpose: Purpose::Cleanup, ..Transaction::of(operations) };
+        Some(write).filter(|write| !write.operations.is_empty())
     }
 
     fn read<'a>(&'a self, file: &'a Node) -> Option<StoredTask<'a>> {

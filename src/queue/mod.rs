@@ -49,7 +49,7 @@ mod worker;
 
 use std::any::{TypeId, type_name};
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -108,6 +108,8 @@ struct SharedQueue {
     decoder: Decoder,
     /// A program that only pushes needs none.
     dispatcher: OnceLock<Arc<Dispatcher>>,
+    /// Whether a worker has used this handle. Only such a handle cleans up, because reading should write nothing.
+    is_of_worker: AtomicBool,
 }
 
 /// # Share tasks among workers
@@ -157,8 +159,13 @@ impl<T> Queue<T> {
         let layout = Layout::new(parse(dir)?)?;
         store.engine().check_mirrored(&layout.dir)?;
         let tasks = open(&layout.tasks)?.of_queue();
-        let shared =
-            Arc::new(SharedQueue { store: store.clone(), layout, decoder, dispatcher: OnceLock::new() });
+        let shared = Arc::new(SharedQueue {
+            store: store.clone(),
+            layout,
+            decoder,
+            dispatcher: OnceLock::new(),
+            is_of_worker: AtomicBool::new(false),
+        });
         Ok(Self { tasks, shared, claim_ttl: TTL_DEFAULT, attempts_max: None })
     }
 
@@ -218,8 +225,10 @@ impl SharedQueue {
 
 impl Drop for SharedQueue {
     fn drop(&mut self) {
-        if let (Decoder::Closure(_), Some(dispatcher)) = (self.decoder, self.dispatcher.get()) {
-            dispatcher.forget_decoder(self.decoder);
+        if *self.is_of_worker.get_mut()
+            && let Some(dispatcher) = self.dispatcher.get()
+        {
+            dispatcher.forget_handle(self.decoder);
         }
     }
 }

@@ -10,6 +10,7 @@ use std::future::poll_fn;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -104,6 +105,9 @@ impl<T> Search<T> {
     fn new(queue: Queue<T>) -> Result<Self, Error> {
         Worker::check_ttl(queue.store(), &queue.shared.layout.workers, queue.claim_ttl)?;
         let dispatcher = Arc::clone(queue.shared.dispatcher()?);
+        if !queue.shared.is_of_worker.swap(true, Ordering::Relaxed) {
+            dispatcher.note_handle();
+        }
         let call = dispatcher.new_call(queue.shared.decoder)?;
         Ok(Self { queue, dispatcher, call, is_sleeping: false, has_lost_a_race: false, skips: 0 })
     }

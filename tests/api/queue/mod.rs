@@ -192,6 +192,20 @@ fn a_task_takes_three_writes_and_waiting_takes_none() {
 }
 
 #[test]
+fn a_drained_queue_keeps_one_directory_after_its_last_handle() {
+    let store = any_store();
+    let names = || Vec::from_iter(store.list("/q").unwrap().iter().map(|dir| dir.name().to_owned()));
+    for _ in 0..2 {
+        let queue = store.queue::<u32>("/q").unwrap();
+        queue.push(&1).wait().unwrap();
+        finish(&store, &claim(&queue)).unwrap();
+        assert_eq!(names(), ["order", "tasks", "workers"]);
+        drop(queue);
+        wait_until("the directories are removed", || names() == ["order"]);
+    }
+}
+
+#[test]
 fn each_unreadable_task_is_decoded_once_until_it_is_repaired() {
     static READS: AtomicUsize = AtomicUsize::new(0);
     let store = Store::in_memory();
