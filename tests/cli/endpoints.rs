@@ -196,11 +196,12 @@ fn a_script_is_told_that_a_write_without_a_response_may_have_been_made() {
         "member add n2 http://127.0.0.1:7",
         "member update 12 http://127.0.0.1:7",
         "move-leader",
+        "setdir /a",
+        "updatedir /a",
     ] {
         assert!(is_told(write), "{write}");
     }
-    // `setdir` fails at the read before its write.
-    for line in ["get /a", "user list", "revert /a --to 5 --dry-run", "setdir /a"] {
+    for line in ["get /a", "user list", "revert /a --to 5 --dry-run"] {
         assert!(!is_told(line), "{line}");
     }
 }

@@ -82,12 +82,11 @@ fn show(played: &mut String, marker: char, text: &str) {
 
 /// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal. Also removes
 /// what etcd and etcdctl lack: the advice for guests, the request that asks whether a compared value is secret, and the
-/// read before `setdir` and `updatedir`.
+/// parameter with which `setdir` and `updatedir` protect a value.
 fn comparable_errors(text: &str) -> String {
-    let text = text.replace(": log in, or grant the key to the role guest", "");
+    let text = text.replace(": log in, or grant the key to the role guest", "").replace("&noErase=true", "");
     text.split_inclusive('\n')
         .filter(|line| !line.starts_with("stty:") && !line.ends_with("?outline=true\n"))
-        .filter(|line| !line.ends_with("/e?quorum=true&recursive=false&sorted=false\n"))
         .collect()
 }
 

@@ -212,6 +212,8 @@ pub(crate) struct PutRequest<'a> {
     pub(crate) prev_value: &'a [u8],
     /// Write only if the key was last modified at this index. Zero disables the check.
     pub(crate) prev_index: u64,
+    /// If true, writing a directory fails if `key` is a file with a value.
+    pub(crate) no_erase: bool,
     /// If true, `key` is a directory, in which the server creates a new key with a name of its choice.
     pub(crate) in_order: bool,
     /// If true, `--timeout` does not apply, and only the overall deadline limits the wait for the response.
@@ -283,6 +285,9 @@ impl ClusterClient {
         }
         if put.value.is_none() {
             query.insert(0, "dir=true".to_owned());
+        }
+        if put.no_erase {
+            query.push("noErase=true".to_owned());
         }
 
         let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));

@@ -144,14 +144,19 @@ fn put_directory(
 ) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(directory.key.as_ref())?;
-    if exist != PrevExist::No {
-        refuse_file_with_value(context, &cluster, key)?;
-    }
-
-    let put = PutRequest { key, ttl: directory.ttl, exist, ..PutRequest::default() };
+    let no_erase = exist != PrevExist::No;
+    let put = PutRequest { key, ttl: directory.ttl, exist, no_erase, ..PutRequest::default() };
     let mut response = cluster.put(&put, context.deadline());
     redact_secrets(context, &cluster, key, b"", &mut response);
-    let response = response.map_err(|error| write_failure(&cluster, &error))?;
+    let response = response.map_err(|error| {
+        // Code 209 is any refusal, such as that of a guard.
+        let advice = if no_erase && error.code() == Some(209) {
+            file_with_value(context, &cluster, key)
+        } else {
+            None
+        };
+        advice.unwrap_or_else(|| write_failure(&cluster, &error))
+    })?;
     let print = || {
         // A directory has no value to print.
         if context.format == Format::Simple {
@@ -162,24 +167,13 @@ fn put_directory(
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
 
-/// Fails if `key` is a file with a value, which the v2 API erases when it is asked to write a directory there. That API
-/// has no condition for "is no file", so this takes a read before the write.
-fn refuse_file_with_value(
-    context: &CommandContext,
-    cluster: &ClusterClient,
-    key: &[u8],
-) -> Result<(), CommandFailure> {
-    let node =
-        match cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline()) {
-            Ok(response) => response.node,
-            // These codes are etcd's "Key not found" and "Not a directory".
-            Err(error) if matches!(error.code(), Some(100 | 104)) => return Ok(()),
-            Err(error) => return Err(CommandFailure::server(&error)),
-        };
+/// Explains a refused write of a directory in the terms of the CLI, if `key` is a file with a value.
+fn file_with_value(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> Option<CommandFailure> {
+    let node = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline()).ok()?.node;
     if node.value.is_empty() {
-        return Ok(());
+        return None;
     }
-    Err(CommandFailure::with_code(
+    Some(CommandFailure::with_code(
         format_args!(
             "Error:  {} is a file, and would lose its value; to change its TTL, use `spinney update --ttl` with the \
              value, and to replace it with a directory, remove it first",

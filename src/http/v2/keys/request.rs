@@ -59,6 +59,8 @@ pub(super) struct RequestParameters {
     prev_exist: Option<bool>,
     refresh: bool,
     hidden: bool,
+    /// Whether a write without a value fails where etcd would erase the stored value.
+    no_erase: bool,
     note: Option<String>,
 }
 
@@ -127,6 +129,7 @@ impl RequestParameters {
             refresh,
             // Values other than `true` are not an error, because etcd ignores this parameter.
             hidden: parameters.first("hidden") == Some(b"true"),
+            no_erase: read.flag("noErase")?,
             note: read.note()?,
         })
     }
@@ -162,6 +165,7 @@ impl RequestParameters {
                     (Some(true), None) => PutMode::Update,
                     (None, None) => PutMode::Set,
                 };
+                let may_erase = self.value.is_empty() && !self.refresh && mode != PutMode::Create;
                 let value = Value::new(self.value);
                 Command::Put(PutCommand {
                     key,
@@ -170,7 +174,7 @@ impl RequestParameters {
                     ttl_ms,
                     dir,
                     refresh: self.refresh,
-                    omits_value: false,
+                    omits_value: self.no_erase && may_erase,
                     facts: Facts::DATA,
                 })
             }
