@@ -417,7 +417,18 @@ fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Err
     let name = argument.split([' ', '=']).next().unwrap_or(argument).trim_start_matches('-');
     let is_global = program.get_arguments().any(|arg| arg.get_long() == Some(name));
     let is_without_unit = argument.contains("DURATION") && value.bytes().all(|byte| byte.is_ascii_digit());
-    let hint = if is_without_unit { format!("; write {value}s for seconds") } else { String::new() };
+    let has_unknown_unit = *reason == values::ValueError::Syntax
+        && value.starts_with(|first: char| first.is_ascii_digit())
+        && value.ends_with(char::is_alphabetic);
+    let hint = if is_without_unit {
+        format!("; write {value}s for seconds")
+    } else if has_unknown_unit && argument.contains("TTL") {
+        "; write seconds, or use the units s, m and h, as in 90, 5m or 48h".to_owned()
+    } else if has_unknown_unit && argument.contains("DURATION") {
+        "; use the units ms, s, m and h, as in 300ms, 1m30s or 48h".to_owned()
+    } else {
+        String::new()
+    };
     let what = format!("invalid value {} for flag -{name}: {reason}{hint}", quote(value));
     usage_failure(program, if is_global { &[] } else { path }, &what)
 }

@@ -101,6 +101,20 @@ fn keys_that_are_not_utf8_are_omitted_only_on_request_and_not_removed() {
 }
 
 #[test]
+fn the_advice_to_prune_names_all_the_flags_that_it_takes() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/app/db/_token", "1"]);
+    let file = server.scratch().join("app.json");
+    let file = file.to_str().unwrap();
+    for document in [r#"{"port": 1}"#, r#"{"db": 1}"#] {
+        fs::write(file, document).unwrap();
+        let (_, out, err) = on(&server, &["import", "--dry-run", "/app", file]);
+        assert!(format!("{out}{err}").contains("use --prune --hidden to"), "{out}{err}");
+    }
+    good(&server, &["import", "--yes", "--prune", "--hidden", "/app", file]);
+}
+
+#[test]
 fn an_import_is_one_transaction() {
     let server = with_services();
     let index = server.index();

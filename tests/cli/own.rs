@@ -353,7 +353,10 @@ fn a_command_for_directories_does_not_erase_the_value_of_a_file() {
 
     good(&server, &["set", "/app/flag", ""]);
     for words in [["updatedir", "/app/db"], ["updatedir", "/app/flag"], ["setdir", "/app/new"]] {
-        good(&server, &[&words[..], &["--ttl", "600"]].concat());
+        // A value that arrives between a read and the write would be erased.
+        let (code, _, err) = on(&server, &[&words[..], &["--ttl", "600", "--debug"]].concat());
+        let requests = Vec::from_iter(err.lines().filter(|line| line.contains("/v2/keys/")));
+        assert!(code == 0 && requests[0].contains("-X PUT") && requests[0].contains("noErase=true"), "{err}");
     }
 }
 
@@ -370,6 +373,11 @@ fn the_ttl_of_a_key_may_have_a_unit() {
     for (ttl, reason) in [("500ms", "not a whole number of seconds"), ("-5s", "out of range")] {
         let (code, _, err) = on(&server, &["set", "/late", "1", "--ttl", ttl]);
         assert!(code == 1 && err.contains(reason), "{ttl}: {err}");
+    }
+
+    for flag in ["--ttl", "--timeout"] {
+        let (code, _, err) = on(&server, &["set", "/late", "1", flag, "2d"]);
+        assert!(code == 1 && err.contains("s, m and h") && err.contains("48h"), "{flag}: {err}");
     }
 }
 

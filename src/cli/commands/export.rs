@@ -110,7 +110,8 @@ fn suggest_stale(
     if !needs_quorum || read_stale().is_err() {
         return failure;
     }
-    let advice = "If the cluster has no majority, add --stale to export what this member has, which may lack acknowledged writes.";
+    let advice = "A member answers, but no majority has confirmed that it is up to date. If too many members are down, waiting \
+                  does not help: add --stale to export what that member has, which may lack acknowledged writes.";
     CommandFailure::with_code(format_args!("{}\n{advice}", failure.text().trim_end()), failure.code())
 }
 

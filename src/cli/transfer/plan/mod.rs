@@ -106,6 +106,8 @@ pub(crate) struct ImportPlan {
     /// Stored keys that are missing from the file but are not removed. For a directory, the keys below it are
     /// not listed.
     pub(crate) kept: Vec<String>,
+    /// Whether removing the keys in `kept` would need `--hidden`.
+    has_kept_hidden_keys: bool,
     /// Stored keys that already have the value from the file, and so are not rewritten, but that have a TTL.
     /// They will still expire, although the file gives them no TTL.
     expiring: Vec<String>,
@@ -483,11 +485,14 @@ impl ImportPlan {
         let (stored, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
         if !self.rules.prunes(&node.key) {
+            let flags = self.prune_flags(needs_hidden_flag(node));
             let advice = if self.may_be_entry(node) {
-                "the value is JSON, as in a table: use --entries to store each top-level item of the file as one JSON \
-                 value, or --prune --no-entries to replace the value by a directory"
+                format!(
+                    "the value is JSON, as in a table: use --entries to store each top-level item of the file as one \
+                     JSON value, or {flags} --no-entries to replace the value by a directory"
+                )
             } else {
-                "use --prune to replace it"
+                format!("use {flags} to replace it")
             };
             return Err(format!("{key} is a {stored}, but a {wanted} in the file; {advice}"));
         }
@@ -498,6 +503,16 @@ impl ImportPlan {
             ));
         }
         Ok(())
+    }
+
+    fn keep(&mut self, node: &StoredNode) {
+        self.kept.push(node.key.clone());
+        self.has_kept_hidden_keys |= needs_hidden_flag(node);
+    }
+
+    /// Returns the flags that the user has to add, so that the import removes some keys.
+    fn prune_flags(&self, has_hidden_keys: bool) -> &'static str {
+        if has_hidden_keys && !self.rules.prunes_hidden { "--prune --hidden" } else { "--prune" }
     }
 
     /// Handles a stored node that is not in the file: plans to remove it and its descendants as far as the
@@ -518,7 +533,9 @@ impl ImportPlan {
                     && (self.rules.nulls.contains(&child.key) || self.rules.has_null_below(&child.key))
             };
             let (named, others): (Vec<_>, Vec<_>) = node.children().iter().partition(is_named);
-            self.kept.extend(others.into_iter().map(|child| child.key.clone()));
+            for child in others {
+                self.keep(child);
+            }
             for child in named {
                 self.remove_or_keep(child);
             }
@@ -526,7 +543,7 @@ impl ImportPlan {
         }
 
         if is_spared {
-            self.kept.push(node.key.clone());
+            self.keep(node);
             return false;
         }
         if is_kept_hidden {
@@ -550,11 +567,6 @@ impl ImportPlan {
             return true;
         };
 
-        // These describe the other keys, so they go with them.
-        let is_record = |child: &StoredNode| match name(&child.key) {
-            SECRET_MARKS_NAME => true,
-            name => !child.is_dir() && is_settings_record(name),
-        };
         let (records, children): (Vec<_>, Vec<_>) = nodes.iter().partition(|child| is_record(child));
         let mut becomes_empty = true;
         if node.is_queue() {
@@ -700,7 +712,12 @@ impl ImportPlan {
     /// warns about new keys that will be hidden from listings.
     pub(crate) fn show_kept(&self, out: &mut impl Write, key: &str, prune: bool) -> io::Result<()> {
         if !self.kept.is_empty() {
-            let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };
+            let flags = self.prune_flags(self.has_kept_hidden_keys);
+            let why = if prune {
+                "they have a TTL".to_owned()
+            } else {
+                format!("use {flags} to remove those without a TTL")
+            };
             let number = count(self.kept.len(), "key that is", "keys that are");
             let keys = list(&self.kept);
             writeln!(out, "kept {number} not in the file ({keys}): {why}")?;
@@ -824,6 +841,22 @@ pub(crate) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Res
         out,
         "{number} left behind ({keys}): the file omits what is not UTF-8; use `spinney set KEY < FILE` for each"
     )
+}
+
+/// Whether `node` describes the other keys of its directory, so that it is removed with them.
+fn is_record(node: &StoredNode) -> bool {
+    match name(&node.key) {
+        SECRET_MARKS_NAME => true,
+        name => !node.is_dir() && is_settings_record(name),
+    }
+}
+
+/// Whether `--prune` refuses to remove `node` without `--hidden`.
+fn needs_hidden_flag(node: &StoredNode) -> bool {
+    let is_pruned =
+        |child: &&StoredNode| !(is_record(child) || node.is_queue() && queues::is_part(name(&child.key)));
+    node.ttl.is_none()
+        && (is_hidden(name(&node.key)) || node.children().iter().filter(is_pruned).any(needs_hidden_flag))
 }
 
 #[cfg(test)]
