@@ -175,7 +175,9 @@ impl Dispatcher {
             return Poll::Ready(Err(Error::Closed));
         }
         let Current { state, queue, now } = &mut current;
-        let place = state.matcher.reserve(call, *now);
+        // A call that cannot wait must not report an empty queue.
+        let may_claim = waker.is_none() || state.matcher.room() > 0;
+        let place = if may_claim { state.matcher.reserve(call, *now) } else { None };
         let _former_waker = state.matcher.leave(call.number);
         if let (Some(waker), None) = (waker, place) {
             state.matcher.sleep(call, waker.clone());

@@ -149,11 +149,6 @@ impl Line {
         places.take_while(move |(time, _)| *time <= now.max(self.last_push.0)).filter(is_ready)
     }
 
-    /// An upper bound for the number of ready tasks.
-    pub(super) fn places_len(&self) -> usize {
-        self.places.len()
-    }
-
     /// Takes a ready task out of the line, until [`Line::unreserve`].
     pub(super) fn reserve(&mut self, place: Place) {
         self.reserved.insert(place, self.places.remove(&place));

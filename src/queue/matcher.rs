@@ -19,6 +19,10 @@ const TICKS_TO_STALL: u32 = 2;
 /// A write has a result within this many ticks.
 const TICKS_TO_WRITE: u32 = 120;
 
+/// Further calls wait until one of this many claims has reached its worker. Thousands of claims at once could take longer than
+/// the request timeout, and their repetitions would then keep each finish from getting through.
+pub(super) const CLAIMS_IN_FLIGHT_MAX: usize = 64;
+
 /// One call of `claim` or `try_claim`.
 #[derive(Clone, Copy)]
 pub(super) struct Call {
@@ -76,6 +80,11 @@ impl Matcher {
         Some(place)
     }
 
+    /// Returns how many more claims may be sent now.
+    pub(super) fn room(&self) -> usize {
+        CLAIMS_IN_FLIGHT_MAX.saturating_sub(self.reservations.len())
+    }
+
     /// Records how to take back the claim that `call` is about to send. Returns false if its reservation has ended.
     pub(super) fn set_undo(&mut self, place: Place, call: Call, undo: Transaction) -> bool {
         let own = self.reservations.get_mut(&place).filter(|held| held.call.number == call.number);
@@ -123,7 +132,8 @@ impl Matcher {
 
     fn calls_with_a_task(&self, now: Timestamp) -> Vec<u64> {
         let mut called = Vec::new();
-        if self.line.places_len() <= self.woken.len() {
+        let room = self.room().saturating_sub(self.woken.len());
+        if room == 0 {
             return called;
         }
 
@@ -144,7 +154,7 @@ impl Matcher {
                 }
                 None => {}
             }
-            if hopeful == 0 {
+            if hopeful == 0 || called.len() == room {
                 break;
             }
         }

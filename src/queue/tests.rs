@@ -5,11 +5,12 @@
 //! and the counts of a process whenever it catches up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::task::Waker;
 
 use super::layout::{self, Step};
 use super::line::Place;
 use super::listing::Listing;
-use super::matcher::{Call, Matcher};
+use super::matcher::{CLAIMS_IN_FLIGHT_MAX, Call, Matcher};
 use super::*;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::random::Random;
@@ -543,4 +544,42 @@ fn a_store_that_is_always_slower_gets_tasks_of_a_backlog() {
     }
     assert!(wins > 700, "{wins}");
     assert_eq!(far.choose(0..1_000, now + Duration::from_secs(2)), Some(0));
+}
+
+/// Returns a matcher with this many tasks, of which about half wait for their group, and as many sleeping calls.
+fn sleeping_calls(count: u64) -> (Matcher, Vec<Call>, Timestamp) {
+    let mut model = Model::new(0);
+    (0..count).for_each(|_| model.push());
+    let now = model.now + Duration::from_secs(1);
+    let mut matcher = Matcher::new(0);
+    matcher.line.follow(&model.latest(), now);
+    let calls = Vec::from_iter((0..count).map(|number| Call { number, decoder: DECODER, stalls: 0 }));
+    calls.iter().for_each(|call| matcher.sleep(*call, Waker::noop().clone()));
+    (matcher, calls, now)
+}
+
+#[test]
+fn a_burst_of_workers_sends_a_bounded_number_of_claims() {
+    let (mut matcher, calls, now) = sleeping_calls(400);
+    assert_eq!(matcher.wake(now).len(), CLAIMS_IN_FLIGHT_MAX);
+    let places = Vec::from_iter(calls[..CLAIMS_IN_FLIGHT_MAX].iter().map(|call| {
+        matcher.leave(call.number);
+        matcher.reserve(*call, now).unwrap()
+    }));
+    assert!(matcher.room() == 0 && matcher.wake(now).is_empty());
+
+    matcher.unreserve(places[0], calls[0]);
+    assert_eq!(matcher.wake(now).len(), 1);
+}
+
+#[test]
+fn a_slow_write_does_not_count_as_a_stalled_worker() {
+    let (mut matcher, calls, now) = sleeping_calls(20);
+    let place = matcher.reserve(calls[0], now).unwrap();
+    matcher.set_undo(place, calls[0], Transaction::default());
+    assert!((0..10).all(|_| matcher.tick(now).1.is_empty()));
+
+    // The ticket has changed, so the claim has a result.
+    matcher.line.follow(&QueueView::default(), now);
+    assert_eq!([(); 2].map(|()| matcher.tick(now).1.len()), [0, 1]);
 }
