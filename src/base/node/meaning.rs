@@ -24,6 +24,9 @@ pub(crate) const TICKETS_NAME: &str = "order";
 pub(crate) const CLAIMS_NAME: &str = "claims";
 pub(crate) const WORKERS_NAME: &str = "workers";
 
+/// The file in the part `claims` that is rewritten whenever a task returns to its group.
+pub(crate) const RETRIED_NAME: &str = "_retried";
+
 /// What a node is used for. The numbers are part of the stored formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -164,6 +167,12 @@ impl Node {
             dir = dir.child(name)?;
         }
         None
+    }
+
+    /// Returns the queue below this root in whose `part` the key at `path` lies directly. The key need not exist.
+    pub(crate) fn queue_of_entry(&self, path: &str, part: &str) -> Option<&Self> {
+        let dir = key::parent(path).filter(|dir| key::name(dir) == part)?;
+        self.descendant(key::parent(dir)?).filter(|queue| queue.is_queue())
     }
 }
 

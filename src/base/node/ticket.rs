@@ -13,6 +13,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::Node;
 use super::unrecorded::is_task_id;
 use crate::base::model::ids::{Index, Timestamp};
 
@@ -69,6 +70,20 @@ impl<'a> Ticket<'a> {
         Self::parse_form_2(text).unwrap_or_else(|| Self::parse_form_1(text))
     }
 
+    /// Like [`Ticket::parse`], but returns `None` for a text that no queue writes.
+    pub(crate) fn recognise(text: &'a str) -> Option<Self> {
+        Self::parse_form_2(text).or_else(|| is_task_id(text).then(|| Self::parse_form_1(text)))
+    }
+
+    pub(crate) fn is_form_2(text: &'a str) -> bool {
+        Self::parse_form_2(text).is_some()
+    }
+
+    /// Reads the stored ticket `file`, with the token of its claim.
+    pub(crate) fn of(file: &'a Node) -> Self {
+        Self::parse(file.text().unwrap_or_default()).written_at(file.modified())
+    }
+
     fn parse_form_1(id: &'a str) -> Self {
         let pushed = id.get(..TIME_DIGITS).and_then(|time| u64::from_str_radix(time, 16).ok());
         Self::new(id, Timestamp::new(pushed.unwrap_or_default()))
@@ -120,6 +135,20 @@ impl<'a> Ticket<'a> {
 
     pub(crate) fn is_delayed(&self, now: Timestamp) -> bool {
         self.status == Status::Waiting && self.due.is_some_and(|due| due > now)
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        matches!(self.status, Status::Claimed(_))
+    }
+
+    /// Returns the ticket without all that has happened since the push. That includes the due time, which a retry sets, too.
+    pub(crate) fn as_pushed(self) -> Self {
+        Self { group: self.group, ..Self::new(self.id, self.pushed) }
+    }
+
+    /// A copied claim holds nothing. It stays an attempt, but is no loss, so its task is free at once.
+    pub(crate) fn copied(self) -> Self {
+        if self.is_claimed() { Self { status: Status::Waiting, ..self } } else { self }
     }
 
     pub(crate) fn claimed(self, claim: u128) -> Self {

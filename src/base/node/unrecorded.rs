@@ -6,6 +6,7 @@
 use super::Node;
 use super::contender::decode_contender;
 use super::meaning::{TASKS_NAME, TICKETS_NAME};
+use super::ticket::Ticket;
 
 /// Whether `node` has the shape of a file that a process keeps alive.
 pub(super) fn is_kept_alive(node: &Node) -> bool {
@@ -36,7 +37,7 @@ pub(super) fn is_queue(dir: &Node) -> bool {
     let part = |name| dir.child(name).filter(|part| part.is_dir() && !part.facts().is_recorded());
     let (Some(tickets), Some(tasks)) = (part(TICKETS_NAME), part(TASKS_NAME)) else { return false };
     match tickets.children().next() {
-        Some(ticket) => is_ticket(ticket.name()) && ticket.text().is_some_and(is_task_id),
+        Some(ticket) => is_ticket(ticket.name()) && ticket.text().and_then(Ticket::recognise).is_some(),
         None => tasks.children().all(|task| is_task_id(task.name())),
     }
 }
@@ -46,7 +47,7 @@ pub(crate) fn is_ticket(name: &str) -> bool {
     name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Whether `name` has the form in which a queue names its tasks.
+/// Whether `name` has the form of the ids that a queue generates.
 pub(crate) fn is_task_id(name: &str) -> bool {
     name.len() == 27 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

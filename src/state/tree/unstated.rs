@@ -4,11 +4,12 @@
 //! is left, all commands are also sent in this form. `base/node/unrecorded.rs` reads the nodes that they write.
 
 use super::{
-    AttributedTransaction, Command, Delete, Expect, Facts, Operation, OperationRef, Purpose, PutCommand,
-    PutMode, Transaction, Value,
+    AttributedTransaction, Check, Command, CreateInOrder, Delete, Expect, Facts, Operation, OperationRef,
+    Purpose, PutCommand, PutMode, Transaction, Value,
 };
 use crate::base::model::key::{self, Key};
 use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::ticket::Ticket;
 
 /// The value, otherwise unused, of a refresh that renews a registration.
 const REGISTRATION_MARKER: [u8; 1] = [0xff];
@@ -38,8 +39,16 @@ pub(super) fn purpose(transaction: &Transaction, has_note: bool) -> Purpose {
         {
             Purpose::Cleanup
         }
-        [Operation::CreateInOrder(worker)]
-            if worker.directory.name() == WORKERS_NAME && worker.ttl_ms.is_some() =>
+        [Operation::CreateInOrder(worker)] if is_worker(worker) => Purpose::Claim,
+        // This version's claims and their ends. No log of 0.11 has a ticket of form 2, so its replay stays the same.
+        [Operation::CreateInOrder(worker), Operation::Put(ticket), ..]
+            if is_worker(worker) && writes_form_2(ticket, transaction) =>
+        {
+            Purpose::Claim
+        }
+        [Operation::Put(ticket)] if writes_form_2(ticket, transaction) => Purpose::Claim,
+        [Operation::Put(ticket), Operation::Delete(record)]
+            if writes_form_2(ticket, transaction) && is_in(&record.key, CLAIMS_NAME) =>
         {
             Purpose::Claim
         }
@@ -48,6 +57,18 @@ pub(super) fn purpose(transaction: &Transaction, has_note: bool) -> Purpose {
         }
         _ => Purpose::Edit,
     }
+}
+
+fn is_worker(create: &CreateInOrder) -> bool {
+    create.directory.name() == WORKERS_NAME && create.ttl_ms.is_some()
+}
+
+/// Whether `put` writes a ticket of form 2, or `transaction` requires that it replaces one.
+fn writes_form_2(put: &PutCommand, transaction: &Transaction) -> bool {
+    let is_form_2 = |value: &Value| str::from_utf8(&value.0).is_ok_and(Ticket::is_form_2);
+    let expects_form_2 =
+        |check: &Check| check.key == put.key && matches!(&check.expect, Expect::Value(old) if is_form_2(old));
+    is_in(&put.key, TICKETS_NAME) && (is_form_2(&put.value) || transaction.checks.iter().any(expects_form_2))
 }
 
 fn is_in(key: &Key, dir_name: &str) -> bool {
@@ -120,4 +141,49 @@ fn removal_of_directory(key: &Key) -> impl Iterator<Item = Operation> {
     });
     let delete = Delete { key: key.clone(), dir: false, recursive: true, condition: None };
     placeholder.into_iter().chain([Operation::Delete(delete)])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::store::Store;
+
+    const TICKET: &str = "/mail/order/00000000000000000002";
+    const WAITING: &str = "2/a%2Fb/g/5//0/0/0/waiting";
+    const CLAIMED: &str = "2/a%2Fb/g/5//1/0/0/claimed/7";
+
+    fn for_0_11(transaction: crate::Transaction<'_>) -> Command {
+        transaction.into_command().unwrap().without_statements(|_| None)
+    }
+
+    #[test]
+    fn a_queue_and_its_claims_are_recognised_while_a_member_of_0_11_is_left() {
+        let store = Store::in_memory();
+        let push =
+            store.txn().set("/mail/tasks/a%2Fb", 1).put("/mail/order", |put| put.value(WAITING).in_order());
+        let push = for_0_11(push);
+        assert_eq!(push.purpose(), Purpose::Push);
+        assert!(store.engine().write(push).is_ok());
+        assert!(store.get("/mail").unwrap().is_queue() && store.get(TICKET).is_ok());
+
+        let worker = || {
+            store
+                .txn()
+                .put("/mail/workers", |put| put.value("shared 7\n").ttl(Duration::from_secs(9)).in_order())
+        };
+        let record = "/mail/claims/00000000000000000002";
+        for (transaction, purpose) in [
+            (worker().set(TICKET, CLAIMED), Purpose::Claim),
+            (worker().set(TICKET, CLAIMED).delete(record), Purpose::Claim),
+            (store.txn().set(TICKET, WAITING), Purpose::Claim),
+            (store.txn().set(TICKET, WAITING).delete(record), Purpose::Claim),
+            (worker().set(TICKET, "a book"), Purpose::Edit),
+            (store.txn().set(TICKET, "2/3"), Purpose::Edit),
+            (store.txn().set("/mail/port", WAITING), Purpose::Edit),
+        ] {
+            assert_eq!(for_0_11(transaction).purpose(), purpose);
+        }
+    }
 }
