@@ -21,9 +21,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::lost_writes::LostWrites;
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
-use crate::base::model::key;
 use crate::base::node::Node;
-use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::meaning::{CLAIMS_NAME, WORKERS_NAME};
 use crate::base::options::{TREE_BYTES, hint};
 use crate::error::Error;
 use crate::state::replica::StateMachine;
@@ -54,11 +53,11 @@ const DRAIN_DIVISOR: usize = 16;
 /// The space that only claims may use, beyond the write that fills the tree. It is enough for about 1,500 workers.
 const CLAIM_RESERVE_BYTES: usize = 1 << 20;
 
-/// Even without space in the reserve, a queue that has tasks may have this many workers, and twice as many claim records.
+/// Even without space in the reserve, a queue may have this many workers, and twice as many claim records of 0.11.
 /// Ordinary data can fill the reserve, for example after `tree_bytes` was lowered.
 const WORKERS_MIN: usize = 8;
 
-/// Enough for the key of a worker or a claim record, with its directory, at the default limit for keys.
+/// Enough for the key of a worker with its directory, and for the state in a ticket, at the default limit for keys.
 const CLAIM_BYTES_MAX: usize = 16 << 10;
 
 /// The deletions of a write count up to this size, so that admission never walks a huge directory.
@@ -280,7 +279,7 @@ impl Admission {
     ) -> usize {
         match purpose {
             Purpose::Push => self.bytes_for_pushes(),
-            // The keys of workers, which have a TTL, leave half of the reserve to the records of their claims.
+            // The keys of workers, which have a TTL, leave half of the reserve to the writes that return their tasks.
             Purpose::Claim if operations.any(OperationRef::may_set_deadline) => {
                 self.bytes_with_excess(CLAIM_RESERVE_BYTES / 2)
             }
@@ -348,20 +347,23 @@ struct NeededBytes {
     net: usize,
 }
 
-/// Whether the claim `command` is small, and its queue has tasks but hardly any workers. See [`WORKERS_MIN`].
+/// Whether `command` is a small write of claims that adds no worker to a queue with many: see [`WORKERS_MIN`]. The state in a
+/// ticket needs no such limit, because it is small, and goes with its task.
 fn is_among_first_claims(root: &Node, command: &Command) -> bool {
-    let mut operations = command.operations();
-    let (Some(operation), None) = (operations.next(), operations.next()) else { return false };
-    let Some(queue) = root.queue_above(operation.key()) else { return false };
-    let count = |part| queue.child(part).and_then(Node::entries).map_or(0, |children| children.len());
-    let (part, count_max) = match operation {
-        OperationRef::CreateInOrder(_) => (WORKERS_NAME, WORKERS_MIN),
-        OperationRef::Put(_) | OperationRef::Delete(_) => (CLAIMS_NAME, 2 * WORKERS_MIN),
+    let has_room = |operation: OperationRef<'_>| {
+        let Some(queue) = root.queue_above(operation.key()) else { return false };
+        let count = |part| queue.child(part).and_then(Node::entries).map_or(0, |children| children.len());
+        match operation {
+            OperationRef::CreateInOrder(_) => count(WORKERS_NAME) < WORKERS_MIN,
+            OperationRef::Put(put) if root.queue_of_entry(&put.key, CLAIMS_NAME).is_some() => {
+                count(CLAIMS_NAME) < 2 * WORKERS_MIN
+            }
+            OperationRef::Put(_) | OperationRef::Delete(_) => true,
+        }
     };
-    let is_in_part =
-        key::below(operation.key(), queue.key()).is_some_and(|below| key::parts(below).next() == Some(part));
-    let is_small = growth(root, command.operations(), CLAIM_BYTES_MAX) <= CLAIM_BYTES_MAX;
-    count(TICKETS_NAME) > 0 && count(part) < count_max && is_in_part && is_small
+    command.transaction().is_some_and(|transaction| transaction.changes_only_claims(root))
+        && command.operations().all(has_room)
+        && growth(root, command.operations(), CLAIM_BYTES_MAX) <= CLAIM_BYTES_MAX
 }
 
 /// The total number of bytes that are currently reserved for one purpose.

@@ -12,6 +12,7 @@ mod errors;
 mod expiry;
 mod fair_unlocks;
 mod footprint;
+mod full_queue;
 mod history;
 mod layers;
 mod limits;

@@ -20,7 +20,8 @@ use foldhash::fast::RandomState;
 use super::v3::{self, Action, Write};
 use super::{CreateInOrder, OperationRef, PutCommand, PutMode};
 use crate::base::model::key::{self, Key};
-use crate::base::node::meaning::{CLAIMS_NAME, WORKERS_NAME};
+use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::ticket::Ticket;
 use crate::base::node::{NODE_BYTES, Node};
 
 /// The bytes that [`CreateInOrder`] appends to the directory's key: a slash and 20 digits.
@@ -77,14 +78,14 @@ pub(crate) fn growth<'a>(
 
 /// Returns the size of the nodes below `root` that `operations` would delete, but stops counting at `limit`.
 ///
-/// The keys of a claim do not count. They may lie in the reserve of a full store, and the result of a task must not take
-/// their place there.
+/// What claims have added does not count: their keys, and the state in a ticket. It may lie in the reserve of a full store,
+/// and the result of a task must not take its place there. Only a ticket may, so that a task can fail with a reason.
 pub(crate) fn freed_bytes<'a>(
     root: &'a Node,
-    operations: impl Iterator<Item = OperationRef<'a>>,
+    operations: impl Iterator<Item = OperationRef<'a>> + Clone,
     limit: usize,
 ) -> usize {
-    let removals = operations.filter(|operation| operation.is_delete() || operation.is_recursive());
+    let removals = operations.clone().filter(|operation| operation.is_delete() || operation.is_recursive());
     // A file that a put replaces is part of the growth already.
     let removed = |operation: OperationRef<'a>| {
         root.descendant(operation.key()).filter(|node| node.is_dir() || operation.is_delete())
@@ -95,27 +96,42 @@ pub(crate) fn freed_bytes<'a>(
     let is_topmost = |node: &&Node| {
         !successors(key::parent(node.key()), |path| key::parent(path)).any(|path| by_path.contains_key(path))
     };
-    let is_of_claim = |node: &Node| {
-        let Some(part) =
-            key::parent(node.key()).filter(|part| [CLAIMS_NAME, WORKERS_NAME].contains(&key::name(part)))
-        else {
-            return false;
-        };
-        root.queue_above(part).is_some()
-    };
-    let mut bytes = 0;
+    let (mut bytes, mut of_claims) = (0, 0);
     for node in by_path
         .values()
         .copied()
         .filter(is_topmost)
         .flat_map(|top| once(top).chain(top.descendants_with_hidden()))
     {
-        bytes += if is_of_claim(node) { 0 } else { node.bytes() };
+        let of_claim = bytes_of_claim(root, node);
+        of_claims += of_claim;
+        bytes += node.bytes() - of_claim;
         if bytes >= limit {
             return limit;
         }
     }
-    bytes
+
+    let ticket_growth = |operation| {
+        let OperationRef::Put(put) = operation else { return None };
+        root.queue_of_entry(&put.key, TICKETS_NAME)?;
+        put.value.0.len().checked_sub(root.descendant(&put.key)?.value().len())
+    };
+    if of_claims > 0 {
+        bytes += of_claims.min(operations.filter_map(ticket_growth).sum());
+    }
+    bytes.min(limit)
+}
+
+/// Returns how much of the size of `node` is due to claims.
+fn bytes_of_claim(root: &Node, node: &Node) -> usize {
+    let is_in = |part| root.queue_of_entry(node.key(), part).is_some();
+    if is_in(WORKERS_NAME) || is_in(CLAIMS_NAME) {
+        node.bytes()
+    } else if is_in(TICKETS_NAME) {
+        node.value().len().saturating_sub(Ticket::of(node).as_pushed().to_string().len())
+    } else {
+        0
+    }
 }
 
 /// Returns a cheap upper bound for the memory that `action` can add to any tree. [`v3_growth`] is more exact.

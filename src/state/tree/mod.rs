@@ -34,6 +34,7 @@
 //! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
 //! clients of etcd's v3 API.
 
+mod claims;
 mod command;
 mod edit_log;
 mod encoding;

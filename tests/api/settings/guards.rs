@@ -216,3 +216,69 @@ fn the_affected_guards_run_once_each_in_the_order_in_which_they_were_added() {
     store.txn().remove("/a/x", |delete| delete.recursive()).set("/z/1", 1).set("/z/2", 2).commit().unwrap();
     assert_eq!(Vec::from_iter(calls.try_iter()), ["/z", "/a/x/y", "/a", "/z", "/"]);
 }
+
+#[test]
+fn a_guard_checks_the_pushes_of_a_queue_and_lets_its_workers_work() {
+    for dir in ["/shop/mail", "/shop"] {
+        let store = any_store();
+        let queue = store.queue::<u32>("/shop/mail").unwrap();
+        let claim = || queue.claim().wait_timeout(Duration::from_secs(60)).unwrap().unwrap();
+        (1..=3).for_each(|number| queue.push(&number).wait().unwrap());
+        let running = claim();
+        let _guard = store.guard(dir, check).wait().unwrap();
+
+        assert!(matches!(queue.push(&101).wait(), Err(Error::Refused { .. })));
+        queue.task(&4).id("a/b").group("g").push().wait().unwrap();
+        store.transact(|txn| txn.finish(&running)).wait().unwrap();
+
+        claim().release().wait().unwrap();
+        drop(claim());
+        let held = claim();
+        assert_eq!((*held.task(), held.attempts()), (2, 2));
+        store.transact(|txn| txn.retry(&held, Duration::from_hours(1))).wait().unwrap();
+        let held = claim();
+        store.transact(|txn| txn.fail(&held, "no")).wait().unwrap();
+        assert!(queue.retry(held.id()).wait().unwrap());
+
+        let held = claim();
+        let refused = store.transact(|txn| txn.finish(&held).and_then(|()| txn.push(&queue, &101))).wait();
+        assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
+        let with_ttl = store.put("/shop/mail/workers/mine").ttl(Duration::from_hours(1)).send();
+        assert!(matches!(with_ttl, Err(Error::Refused { .. })), "{with_ttl:?}");
+    }
+}
+
+#[test]
+fn a_guard_that_refuses_everything_ends_no_claim() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/mail").unwrap().with_claim_ttl(Duration::from_secs(3));
+    queue.push(&1).wait().unwrap();
+    let _guard = store.guard("/mail", |_| Err("frozen".to_owned())).wait().unwrap();
+
+    let held = queue.claim().wait().unwrap();
+    let is_renewed = |worker: &Node| worker.modified() > worker.created();
+    wait_until("the claim is renewed", || {
+        store.get(held.lock().key()).is_ok_and(|worker| is_renewed(&worker))
+    });
+    held.release().wait().unwrap();
+    assert_eq!(queue.counts().unwrap().ready, 1);
+}
+
+#[test]
+fn busy_workers_fail_no_guarded_write() {
+    let store = any_store();
+    let queue = store.queue::<u32>("/mail").unwrap();
+    let _guard = store.guard("/mail", check).wait().unwrap();
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                for _ in 0..25 {
+                    queue.push(&0).wait().unwrap();
+                    let held = queue.claim().wait().unwrap();
+                    store.transact(|txn| txn.finish(&held)).wait().unwrap();
+                }
+            });
+        }
+    });
+    assert!(queue.is_empty());
+}
