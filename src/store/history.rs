@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use super::revert::{Revert, queues_below};
-use super::{Store, View, Waiter, block_on, parse, parts};
+use super::{Store, View, Waiter, block_on, parse, parts, tickets};
 use crate::base::collections::sort;
 use crate::base::model::codec;
 use crate::base::model::edit::Edit;
@@ -460,7 +460,8 @@ impl Store {
             skipped_queues,
             own_queue,
         };
-        revert.restore(current, wanted.node.as_ref()).transaction.into_operations()
+        let operations = revert.restore(current, wanted.node.as_ref()).transaction.into_operations()?;
+        Ok(tickets::arrange(view.root(), operations))
     }
 
     /// Returns the transactions of at most `bytes_max` that turn the current `dir` into `wanted`.

@@ -42,6 +42,7 @@ mod revert;
 mod status;
 #[cfg(feature = "testing")]
 pub(crate) mod stepped;
+pub(crate) mod tickets;
 mod transaction;
 mod undo;
 pub(crate) mod v3;

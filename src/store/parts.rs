@@ -121,8 +121,8 @@ pub(super) fn unchanged(view: &View, key: &Key) -> Check {
     Check { key: key.clone(), expect: Expect::Unchanged { since: view.index(), nodes } }
 }
 
-/// If `key` is the ticket of a task without a claim, returns the condition that no worker claims it. A claim does not
-/// change the ticket.
+/// If `key` is the ticket of a task without a claim, returns the condition that no worker of 0.11 claims it. Such a
+/// claim does not change the ticket.
 fn stays_unclaimed(view: &View, key: &Key) -> Option<Check> {
     let queue = key.parent().filter(|part| part.name() == TICKETS_NAME)?.parent()?;
     let claim = queue.join(CLAIMS_NAME).ok()?.join(key.name()).ok()?;

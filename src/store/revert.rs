@@ -6,6 +6,7 @@
 //! In etcd's v3 API, a key can hold a value and also have keys below it. The tree then stores it as a
 //! directory, with the value in a hidden file named [`OWN_VALUE`].
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::base::node::meaning::{Role, is_name_of_queue_part};
 use crate::engine::OWN_DIRECTORY;
 use crate::state::tree::v3::OWN_VALUE;
 use crate::state::tree::{ForgottenKeys, is_permanent};
-use crate::store::Transaction;
+use crate::store::{Transaction, tickets};
 
 /// Two deadlines count as equal if they differ by at most this much. A revert cannot restore a deadline
 /// exactly: it writes the remaining TTL, which starts to run only when the write is applied.
@@ -117,8 +118,12 @@ impl Revert<'_> {
         }
 
         let Some(wanted) = wanted else { return self };
-        if current.is_none_or(|node| !has_same_content(node, wanted)) {
-            self = self.put(current.unwrap_or(wanted).key(), wanted, current.is_some());
+        let is_restored = |node: &Node| {
+            has_same_metadata(node, wanted)
+                && (node.value() == wanted.value() || *node.value() == *self.value_of(wanted, current))
+        };
+        if !current.is_some_and(is_restored) {
+            self = self.put(current.unwrap_or(wanted).key(), wanted, current);
         }
 
         // Visit the children of both versions, except for the directory with the store's internal data.
@@ -155,7 +160,7 @@ impl Revert<'_> {
         if let Some(file) = wanted
             && lacks_own_value(node)
         {
-            self = self.put(&format!("{}/{OWN_VALUE}", node.key()), file, false);
+            self = self.put(&format!("{}/{OWN_VALUE}", node.key()), file, None);
         }
         if !stays {
             next.push(RevertStep::Delete { node, is_recursive });
@@ -172,6 +177,20 @@ impl Revert<'_> {
 
     fn is_skipped_part(&self, node: &Node) -> bool {
         queue_with_part(node.key()).is_some_and(|queue| self.skipped_queues.contains(queue))
+            || self.own_queue.is_some_and(|queue| tickets::is_mark_of(node.key(), queue))
+    }
+
+    fn is_in_own_queue(&self, key: &str) -> bool {
+        self.own_queue.is_some_and(|queue| key::parent(key).and_then(queue_with_part) == Some(queue))
+    }
+
+    /// Returns the value with which `wanted` replaces `current`.
+    fn value_of<'n>(&self, wanted: &'n Node, current: Option<&Node>) -> Cow<'n, [u8]> {
+        if self.is_in_own_queue(wanted.key()) {
+            tickets::copied_value(wanted, current)
+        } else {
+            Cow::Borrowed(wanted.value())
+        }
     }
 
     /// Whether `node` is kept alive or a part of a skipped queue, or is a directory in which every leaf lies in such a node.
@@ -196,9 +215,11 @@ impl Revert<'_> {
         self
     }
 
-    /// Adds a write of `node` at `key`, without its children. `exists` is true if a node of the same kind
-    /// (file or directory) is already at `key`.
-    fn put(mut self, key: &str, node: &Node, exists: bool) -> Self {
+    /// Adds a write of `node` at `key`, without its children. `current` is the node of the same kind
+    /// (file or directory) that is already at `key`.
+    fn put(mut self, key: &str, node: &Node, current: Option<&Node>) -> Self {
+        let value = self.value_of(node, current);
+        let is_in_queue = self.is_in_own_queue(key);
         let ttl = node.ttl_at(self.now);
         let is_strict = self.is_strict;
         let is_part =
@@ -206,10 +227,12 @@ impl Revert<'_> {
         self.transaction = self.transaction.put(key, |put| {
             // The parts of a queue that 0.11 has written have no facts to copy.
             let put = if is_part { put.role(Role::QueuePart) } else { put.facts_of(node) };
-            let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
-            let put = match exists {
+            let put = if node.is_dir() { put.dir() } else { put.value(&*value) };
+            let put = match current.is_some() {
                 // Only the TTL of an existing directory can change.
                 true if node.is_dir() => put.if_exists(),
+                // A ticket must not return alone after its task was finished.
+                true if is_in_queue && !is_strict => put.if_exists(),
                 false if !is_strict => put.if_absent(),
                 _ => put,
             };
@@ -255,11 +278,9 @@ fn queue_with_part(path: &str) -> Option<&str> {
     key::parent(path).filter(|_| is_name_of_queue_part(key::name(path)))
 }
 
-/// Whether writing `wanted` over `current` would change nothing that matters.
-fn has_same_content(current: &Node, wanted: &Node) -> bool {
-    current.value() == wanted.value()
-        && has_equal_deadline(current, wanted)
-        && (current.is_dir() || current.is_secret() || !wanted.is_secret())
+/// Whether writing `wanted` over `current` would change nothing that matters, apart from the value.
+fn has_same_metadata(current: &Node, wanted: &Node) -> bool {
+    has_equal_deadline(current, wanted) && (current.is_dir() || current.is_secret() || !wanted.is_secret())
 }
 
 /// Whether two nodes expire at about the same time, or are both permanent.

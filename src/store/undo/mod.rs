@@ -43,7 +43,7 @@ impl Store {
     /// # Errors
     ///
     /// - [`Error::CompareFailed`] if one of the keys differs from what the edit has left or is kept alive by a process now,
-    ///   or if the undo would tear a queue apart, for example because a pushed task has been claimed. Nothing is written then.
+    ///   or if the undo would tear a queue apart, for example because a worker has claimed the task, or its id is in use again. Nothing is written then.
     /// - [`Error::HistoryGone`] if the store no longer remembers the edit.
     /// - [`Error::InvalidRequest`] if the edit is an expiry, if all that it has removed has expired, or if a mirror cannot see all its changes.
     /// - The errors of [`Transaction::commit`](crate::Transaction::commit).

@@ -3,6 +3,7 @@
 //! The plan compares the content of three versions of each key that the edit has touched: before the edit, after the edit,
 //! and now. Indexes play no part, so an edit can be undone once all later edits of its keys have been.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
@@ -13,9 +14,10 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::key::{self, BINDING_NAME, Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
 use crate::base::node::meaning::{CLAIMS_NAME, Role, TASKS_NAME, TICKETS_NAME};
+use crate::base::node::ticket::Ticket;
 use crate::error::Error;
 use crate::state::tree::{Operation, removes_directory};
-use crate::store::{Store, View};
+use crate::store::{Store, View, tickets};
 
 /// The keys that an edit has touched, and the tree in which they are to be restored.
 pub(super) struct Undo<'a> {
@@ -47,7 +49,11 @@ impl<'a> Undo<'a> {
 
         // Later entries of a table rely on the marks that its first secret has written.
         let is_new_mark = |change: &Change| change.prev_node.is_none() && is_mark(change.key());
-        for Effect { change, removed, .. } in effects.iter().filter(|effect| !is_new_mark(&effect.change)) {
+        let stays = |change: &Change| {
+            let queue = view.root().queue_of_entry(change.key(), CLAIMS_NAME);
+            is_new_mark(change) || queue.is_some_and(|queue| tickets::is_mark_of(change.key(), queue.key()))
+        };
+        for Effect { change, removed, .. } in effects.iter().filter(|effect| !stays(&effect.change)) {
             let keeps_directory =
                 change.prev_node.as_ref().is_some_and(Node::is_dir) && !removes_directory(change);
             let has_expired = change.prev_node.as_ref().is_some_and(|node| has_expired(node, now));
@@ -198,7 +204,7 @@ impl<'a> Undo<'a> {
                 reason: "what this edit has removed would have expired by now",
             });
         }
-        Ok(operations)
+        Ok(tickets::arrange(self.view.root(), operations))
     }
 
     /// Fails unless each key has the content that the edit has left. A TTL may have been renewed.
@@ -233,50 +239,71 @@ impl<'a> Undo<'a> {
         Ok(())
     }
 
-    /// Fails if the undo would leave a ticket without its task, or a claim record without its ticket. A queue that the edit
-    /// has deleted as a whole returns as it was.
+    /// Fails if the undo would leave a ticket without its task, two tickets with one id, or a claim record without its ticket,
+    /// or if it would free a task that a worker has claimed.
     fn check_queues(&self) -> Result<(), Error> {
-        let mut tickets_by_queue = BTreeMap::new();
+        let mut staying_by_queue = BTreeMap::new();
         for (key, TouchedKey { before, after }) in &self.keys {
             let Some(part) = key::parent(key) else { continue };
             let Some(queue) = key::parent(part) else { continue };
-            let Some(node) = before.as_ref().or(after.as_ref()) else { continue };
-            let is_in_queue = node.facts().role() == Some(Role::InQueue)
-                || self.view.root().descendant(queue).is_some_and(|dir| dir.has_queue_part(key::name(part)));
-            if !is_in_queue || self.deleted_parts.contains(part) {
+            if !before.as_ref().or(after.as_ref()).is_some_and(|node| self.is_in_queue(node)) {
                 continue;
             }
 
-            let sibling = |part, name| format!("{}/{part}/{name}", queue.trim_end_matches('/'));
-            let (other, must_exist) = match (key::name(part), before) {
+            let mut refuse_ticket_of = |id: &str| {
+                let staying = staying_by_queue.entry(queue).or_insert_with(|| self.staying_tickets(queue));
+                staying.get(id).map_or(Ok(()), |ticket| Err(self.conflict(ticket)))
+            };
+            // A queue that the edit has deleted as a whole returns as it was.
+            let require = |sibling_part, name, must_exist| {
+                let other = format!("{}/{sibling_part}/{name}", queue.trim_end_matches('/'));
+                if self.deleted_parts.contains(part) || self.will_exist(&other) == must_exist {
+                    return Ok(());
+                }
+                Err(self.conflict(&Key::parse(&other).unwrap_or_else(|_| key.clone())))
+            };
+
+            match (key::name(part), before) {
+                (TICKETS_NAME, _) if self.current(key).is_some_and(|file| Ticket::of(file).is_claimed()) => {
+                    return Err(self.failed_comparison(key, "belongs to a task that a worker has claimed"));
+                }
                 (TICKETS_NAME, Some(ticket)) => {
-                    (sibling(TASKS_NAME, ticket.text().unwrap_or_default()), true)
+                    let id = Ticket::of(ticket).id;
+                    require(TASKS_NAME, id, true)?;
+                    refuse_ticket_of(id)?;
                 }
-                (TICKETS_NAME, None) => (sibling(CLAIMS_NAME, key.name()), false),
-                (CLAIMS_NAME, Some(_)) => (sibling(TICKETS_NAME, key.name()), true),
-                (TASKS_NAME, None) => {
-                    let tickets =
-                        tickets_by_queue.entry(queue).or_insert_with(|| self.tickets_by_task(queue));
-                    let Some(ticket) = tickets.get(key.name().as_bytes()) else { continue };
-                    (ticket.to_string(), false)
-                }
-                _ => continue,
-            };
-            let will_exist = match self.keys.get(other.as_str()) {
-                Some(touched) => touched.before.is_some(),
-                None => self.view.root().descendant(&other).is_some(),
-            };
-            if will_exist != must_exist {
-                return Err(self.conflict(&Key::parse(&other).unwrap_or_else(|_| key.clone())));
+                (TICKETS_NAME, None) => require(CLAIMS_NAME, key.name(), false)?,
+                (CLAIMS_NAME, Some(_)) => require(TICKETS_NAME, key.name(), true)?,
+                (TASKS_NAME, None) if after.is_some() => refuse_ticket_of(key.name())?,
+                _ => {}
             }
         }
         Ok(())
     }
 
-    /// Returns the keys of the current tickets of `queue`, by the ids of their tasks.
-    fn tickets_by_task(&self, queue: &str) -> BTreeMap<&'a [u8], &'a Key> {
+    /// Whether `node` lies directly in a part of a queue, now or before the edit.
+    fn is_in_queue(&self, node: &Node) -> bool {
+        node.facts().role() == Some(Role::InQueue)
+            || key::parent(node.key()).is_some_and(|part| {
+                let queue = key::parent(part).and_then(|queue| self.view.root().descendant(queue));
+                self.deleted_parts.contains(part)
+                    || queue.is_some_and(|dir| dir.has_queue_part(key::name(part)))
+            })
+    }
+
+    fn will_exist(&self, path: &str) -> bool {
+        match self.keys.get(path) {
+            Some(touched) => touched.before.is_some(),
+            None => self.view.root().descendant(path).is_some(),
+        }
+    }
+
+    /// Returns the keys of those tickets of `queue` that the undo leaves alone, by the ids of their tasks.
+    fn staying_tickets(&self, queue: &str) -> BTreeMap<&'a str, &'a Key> {
         let tickets = self.view.root().descendant(queue).and_then(|dir| dir.child(TICKETS_NAME));
-        tickets.into_iter().flat_map(children).map(|ticket| (ticket.value(), ticket.key())).collect()
+        let staying =
+            tickets.into_iter().flat_map(children).filter(|file| !self.keys.contains_key(file.key()));
+        staying.map(|file| (Ticket::of(file).id, file.key())).collect()
     }
 
     fn operations(&self, store: &Store) -> Result<Vec<Operation>, Error> {
@@ -309,8 +336,13 @@ impl<'a> Undo<'a> {
         for (key, TouchedKey { before, after }) in &self.keys {
             let Some(before) = before else { continue };
             let current = self.current(key).filter(|_| !deleted.contains(key));
+            let value = if self.is_in_queue(before) {
+                tickets::copied_value(before, current)
+            } else {
+                Cow::Borrowed(before.value())
+            };
             let is_as_before =
-                |current: &Node| current.value() == before.value() && current.deadline() == before.deadline();
+                |current: &Node| *current.value() == *value && current.deadline() == before.deadline();
             if current.is_some_and(|current| {
                 after.is_none() || (is_as_before(current) && current.lease().is_none())
             }) {
@@ -329,9 +361,9 @@ impl<'a> Undo<'a> {
                     (false, Some(current))
                         if before.deadline().is_some() && current.deadline() == before.deadline() =>
                     {
-                        put.value(before.value()).keep_deadline()
+                        put.value(&*value).keep_deadline()
                     }
-                    (false, _) => put.value(before.value()),
+                    (false, _) => put.value(&*value),
                     (true, None) => put.dir(),
                     (true, Some(_)) => put.dir().if_exists(),
                 };
@@ -349,9 +381,13 @@ impl<'a> Undo<'a> {
     }
 
     fn conflict(&self, key: &Key) -> Error {
+        self.failed_comparison(key, "has changed since the edit")
+    }
+
+    fn failed_comparison(&self, key: &Key, cause: &str) -> Error {
         Error::CompareFailed {
             key: key.clone(),
-            cause: "has changed since the edit".to_owned(),
+            cause: cause.to_owned(),
             current: self.current(key).map(Node::without_children),
             index: self.view.index(),
         }

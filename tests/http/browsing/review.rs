@@ -302,7 +302,10 @@ fn a_renamed_secret_stays_masked_and_a_renamed_queue_stays_a_queue() {
     site.store.set("/app/password", "hunter2").unwrap();
     let _settings = site.store.settings::<App>("/app").start().wait().unwrap();
     wait_until("the secret is known", || site.get("nodes/app/password")["node"]["secret"] == true);
-    site.store.queue("/mail").unwrap().push(&7).wait().unwrap();
+    let queue = site.store.queue::<u32>("/mail").unwrap();
+    queue.task(&7).id("a/b").group("g").push().wait().unwrap();
+    drop(queue.claim().wait().unwrap());
+    let void = queue.claim().wait().unwrap();
 
     for (from, to) in [("/app/password", "/app/pasword"), ("/mail", "/shop/mail")] {
         let intent = json!({"rename": {"from": from, "to": to}});
@@ -315,7 +318,9 @@ fn a_renamed_secret_stays_masked_and_a_renamed_queue_stays_a_queue() {
     assert!(history.contains("pasword") && !history.contains("hunter2"), "{history}");
 
     let index = site.store.index();
-    let claim = site.store.queue::<u32>("/shop/mail").unwrap().claim().wait().unwrap();
+    let claim = site.store.queue::<u32>("/shop/mail").unwrap().try_claim().wait().unwrap().unwrap();
+    assert_eq!((claim.id(), claim.group(), claim.attempts()), ("a/b", Some("g"), 3));
+    assert!(claim.lock().token() > void.lock().token());
     site.store.transact(|txn| txn.finish(&claim)).wait().unwrap();
     assert_eq!(site.store.revert("/shop", index).wait().unwrap(), []);
 }

@@ -20,7 +20,7 @@ use crate::http::v2::error::ApiError;
 use crate::http::v2::keys::undo::permitted_edit;
 use crate::settings::{self, Outline};
 use crate::state::tree::{self, Command, Operation, Role, Transaction, is_permanent};
-use crate::store::{Put, Store, View, block_on, parts};
+use crate::store::{Put, Store, View, block_on, parts, tickets};
 
 /// Maximum memory of the nodes that one copy or rename creates. The dry run holds all of them at once.
 const COPY_BYTES_MAX: usize = 32 << 20;
@@ -360,9 +360,11 @@ impl Planner<'_> {
                 Some(_) => Role::InQueue,
                 None => Role::Data,
             };
+            let value =
+                if role == Role::InQueue { tickets::copied_value(node, None) } else { node.value().into() };
             transaction = transaction.put(format!("{to}{below}"), |put| {
                 let put = put.role(role).secret_if(!node.is_dir() && settings.masks(node));
-                with_ttl(if node.is_dir() { put.dir() } else { put.value(node.value()) }, node.ttl_at(now))
+                with_ttl(if node.is_dir() { put.dir() } else { put.value(&*value) }, node.ttl_at(now))
             });
         }
 
