@@ -7,6 +7,7 @@ use super::client::{KeysResponse, NodeRole, ResponseNode};
 use super::transfer::document::{Children, Document, name};
 use super::transfer::queues;
 use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::ticket::Ticket;
 use crate::base::node::unrecorded::{is_contender, is_renewed, is_task_id, is_ticket};
 
 /// Gives a role to each node in `response`, unless the server has done so.
@@ -38,7 +39,7 @@ fn is_stored_queue(dir: &ResponseNode) -> bool {
     let (Some(tickets), Some(tasks)) = (part(TICKETS_NAME), part(TASKS_NAME)) else { return false };
     let mut task_names = tasks.nodes.iter().map(|task| name(&task.key));
     match tickets.nodes.first() {
-        Some(ticket) => is_ticket(name(&ticket.key)) && is_task_id(&ticket.value),
+        Some(ticket) => is_ticket(name(&ticket.key)) && Ticket::recognise(&ticket.value).is_some(),
         None => task_names.all(|name| name.starts_with('_') || is_task_id(name)),
     }
 }
@@ -51,8 +52,9 @@ pub(super) fn is_key_of_lock(key: &str, value: &[u8]) -> bool {
 /// Marks the queues in a file as `export` does.
 pub(super) fn mark_queues(document: &mut Document) {
     let Document::Directory(children) = document else { return };
-    if is_exported_queue(children) {
-        queues::mark(children);
+    if !queues::is_marked(children) && is_exported_queue(children) {
+        let tickets = queues::tickets_in_file(children);
+        queues::mark(children, tickets);
     }
     children.values_mut().for_each(mark_queues);
 }
@@ -64,7 +66,9 @@ fn is_exported_queue(children: &Children) -> bool {
         return false;
     };
     match tickets.first_key_value() {
-        Some((name, Document::Value(id))) => is_ticket(name) && str::from_utf8(id).is_ok_and(is_task_id),
+        Some((name, Document::Value(text))) => {
+            is_ticket(name) && str::from_utf8(text).ok().and_then(Ticket::recognise).is_some()
+        }
         Some(_) => false,
         // Two empty lists can be settings, too. A drained queue has had workers.
         None => {

@@ -4,15 +4,15 @@ use std::fs;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::Store;
 use spinney::http::Running;
 use spinney::settings::Secret;
+use spinney::{Claim, Queue, Store, TaskState};
 use tempfile::TempDir;
 
 use crate::history::serve;
 use crate::own::{Outcome, run};
 use crate::servers::patient_client;
-use crate::support::{directory, register};
+use crate::support::{backup_of, directory, register};
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -189,13 +189,12 @@ fn a_named_queue_is_replaced_and_its_inside_is_refused() {
 }
 
 #[test]
-fn a_copied_queue_is_a_queue_with_free_tasks_in_their_order() {
+fn a_copied_queue_is_a_queue_with_its_tasks_in_their_order() {
     let old = Site::new();
     old.store.txn().advance_index(1_000).commit().unwrap();
     old.push("/shop/drained", &[9]);
     drain(&old.store, "/shop/drained");
     old.push("/shop/mail", &[1, 2, 3]);
-    let _claim = old.store.queue::<u32>("/shop/mail").unwrap().claim().wait().unwrap();
 
     let (file, all) = (old.good("export /shop"), old.good("export --all --format yaml /shop"));
     for (line, stdin) in [
@@ -233,11 +232,136 @@ fn a_queue_in_an_export_of_0_11_is_recognised_and_two_empty_lists_are_not() {
     }"#;
     site.good_with("import --yes / -", file);
     assert!(site.store.get("/mail/claims").is_err());
+    assert_eq!(tasks(&site.store.queue("/mail").unwrap())[0].attempts, 1);
     assert_eq!(drain(&site.store, "/mail"), [7]);
     assert!(site.good_with("import --yes / -", file).contains("left the queue /mail alone"));
 
     site.good_with("import --yes / -", r#"{"app": {"tasks": ["a"]}}"#);
     assert_eq!(site.store.get("/app/tasks/0").unwrap().text(), Some("a"));
+}
+
+fn claim(queue: &Queue<u32>) -> Claim<u32> {
+    queue.try_claim().wait().unwrap().expect("a task is free")
+}
+
+fn tasks(queue: &Queue<u32>) -> Vec<spinney::queue::Task<u32>> {
+    queue.tasks().unwrap().map(Result::unwrap).collect()
+}
+
+/// Fills `/shop/mail` with a failed, a running, a blocked and a delayed task, and ready ones with awkward ids.
+fn with_all_states(site: &Site) -> (Queue<u32>, Claim<u32>) {
+    site.store.txn().advance_index(1_000).commit().unwrap();
+    let queue = site.store.queue::<u32>("/shop/mail").unwrap();
+    queue.task(&1).id("a/b").group("g/1").push().wait().unwrap();
+    let failed = claim(&queue);
+    site.store.transact(|txn| txn.fail(&failed, "no /such\n\"file\": ü")).wait().unwrap();
+    queue.task(&2).id("_running").group("g/1").push().wait().unwrap();
+    drop(claim(&queue));
+    let running = claim(&queue);
+    queue.task(&3).group("g/1").push().wait().unwrap();
+    queue.task(&4).after(LONG).push().wait().unwrap();
+    for id in ["50%", "%2F", "with space", "größe", "..", "_secrets", "_spinney_queue", "0", "true", "a.b"]
+    {
+        queue.task(&5).id(id).push().wait().unwrap();
+    }
+    (queue, running)
+}
+
+#[test]
+fn a_copy_keeps_the_state_of_each_task_and_frees_a_running_one() {
+    let old = Site::new();
+    let (queue, running) = with_all_states(&old);
+    let mut expected = tasks(&queue);
+    expected[1].state = TaskState::Ready;
+
+    // These ids look like a list.
+    let numbered = old.store.queue::<u32>("/shop/numbered").unwrap();
+    (0..2).for_each(|id| drop(numbered.task(&id).id(id.to_string()).push().wait().unwrap()));
+
+    let mut copies = vec![(format!("{} /shop", old.backup()), String::new())];
+    for (format, flags) in [("json", ""), ("json", " --all"), ("yaml", ""), ("toml", "")] {
+        let file = old.good(&format!("export --format {format}{flags} /shop"));
+        copies.push((format!("import --yes --format {format} /shop -"), file));
+    }
+    for (line, file) in copies {
+        assert!(old.good_with(&line, &file).contains("already"), "{line}");
+        assert!(running.lock().is_held());
+
+        let new = Site::new();
+        new.good_with(&line, &file);
+        assert!(new.good_with(&line, &file).contains("already"), "{line}");
+        let copy = new.store.queue::<u32>("/shop/mail").unwrap();
+        assert_eq!(tasks(&copy), expected, "{line}");
+        assert_eq!(tasks(&new.store.queue("/shop/numbered").unwrap()), tasks(&numbered), "{line}");
+        assert_eq!(drain(&new.store, "/shop/numbered"), [0, 1]);
+
+        let held = claim(&copy);
+        assert_eq!((held.id(), held.attempts()), ("_running", 3));
+        assert!(held.lock().token() > running.lock().token(), "{line}");
+        assert_eq!(claim(&copy).id(), "50%", "the group still blocks its next task");
+    }
+}
+
+#[test]
+fn the_tokens_of_a_task_keep_growing_in_a_younger_store() {
+    let old = Site::new();
+    let (_queue, running) = with_all_states(&old);
+    let file = old.good("export /shop/mail");
+
+    let new = Site::new();
+    let queue = new.store.queue::<u32>("/mail").unwrap();
+    let mut tokens = vec![running.lock().token()];
+    let mut finish = |store: &Store, queue: &Queue<u32>| {
+        let held = claim(queue);
+        assert_eq!(held.id(), "_running");
+        tokens.push(held.lock().token());
+        store.transact(|txn| txn.finish(&held)).wait().unwrap();
+    };
+    for is_younger in [true, false] {
+        assert_eq!(new.good_with("import --yes /mail -", &file).contains("the index rises"), is_younger);
+        finish(&new.store, &queue);
+    }
+    new.good_with("import --yes /mail -", &file);
+    let (index, backup) = (new.store.index(), backup_of(&new.store));
+    finish(&new.store, &queue);
+    new.store.revert("/mail", index).wait().unwrap();
+    finish(&new.store, &queue);
+
+    let data = new.scratch.path().join("data");
+    Store::restore(&backup[..], &data).unwrap();
+    let restored = Store::open(data).unwrap();
+    finish(&restored, &restored.queue("/mail").unwrap());
+    assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
+}
+
+#[test]
+fn the_mark_of_a_queue_names_the_form_of_its_tickets() {
+    let site = Site::new();
+    let mark = || {
+        serde_json::from_str::<serde_json::Value>(&site.good("export /mail")).unwrap()["_spinney_queue"]
+            .take()
+    };
+    site.push("/mail", &[1]);
+    assert_eq!(mark(), "1");
+    let _running = claim(&site.store.queue("/mail").unwrap());
+    assert_eq!(mark(), "2");
+
+    for export in ["export /mail", "export --all /mail"] {
+        let newer = site.good(export).replace(r#""_spinney_queue": "2""#, r#""_spinney_queue": "3""#);
+        let (code, _, err) = site.run("import --yes /copy -", &newer);
+        assert!(code == 1 && err.contains("unknown format") && site.store.get("/copy").is_err(), "{err}");
+    }
+}
+
+/// While a member of 0.11 is left, writes record no facts, and its own `export` marks nothing.
+#[test]
+fn a_queue_without_facts_is_recognised_by_a_ticket_of_form_2() {
+    let site = Site::new();
+    let ticket = "2/a%2Fb/g/5//1/0/7/claimed/ff";
+    let file = format!(r#"{{"order": {{"00000000000000000022": "{ticket}"}}, "tasks": {{"a/b": "7"}}}}"#);
+    site.good_with("import --yes /mail -", &file);
+    assert!(site.good_with("import --yes --prune / -", "{}").contains("left the queue /mail alone"));
+    assert_eq!(drain(&site.store, "/mail"), [7]);
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]

@@ -282,6 +282,8 @@ impl Exporter<'_> {
         }
 
         let is_queue = node.is_queue();
+        let tickets =
+            (is_queue && !self.omits_queues).then(|| queues::stored_tickets(|part| node.child(part)));
         match node.content {
             StoredContent::Directory(nodes) => {
                 let mut children = Children::new();
@@ -311,8 +313,8 @@ impl Exporter<'_> {
                 if !self.all {
                     self.remove_settings_records(&mut children);
                 }
-                if is_queue && !self.omits_queues {
-                    queues::mark(&mut children);
+                if let Some(tickets) = tickets {
+                    queues::mark(&mut children, tickets);
                 }
                 Some(Document::Directory(children))
             }

@@ -249,6 +249,10 @@ pub(super) fn import_source(
     let in_order_index = if has_entries { None } else { last_created_in_order(&wanted) };
     let to = source_index.max(in_order_index).filter(|to| *to > index);
 
+    // A ticket keeps the tokens of its task growing, but only until the task is finished, and a revert or another import can
+    // bring it back. An index above all tokens covers that, too.
+    let last_token = Some(plan.last_token()).filter(|token| *token > to.unwrap_or(index));
+
     // Show the plan to the user.
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
     let mask = SecretMask::of(context, outline);
@@ -284,6 +288,12 @@ pub(super) fn import_source(
                 writeln!(out, "the file has an index, so watches cannot resume from before these changes")?;
             }
             None => {}
+        }
+        if let Some(token) = last_token {
+            writeln!(
+                out,
+                "the index rises to the tasks' last fencing token, {token}, if you may write all keys"
+            )?;
         }
         let transactions = transactions(&plan.steps, options);
         if transactions > 1 && !one_by_one {
@@ -327,7 +337,13 @@ pub(super) fn import_source(
     }
     backend.create()?;
     let index_change = IndexChange { from: index, to, ends_history: source_index.is_some() };
-    apply_and_report(context, backend, key, &plan, options, index_change)
+    let applied = apply_and_report(context, backend, key, &plan, options, index_change);
+
+    if applied.is_ok() && last_token.is_some() {
+        // A user who may not raise the index can still import.
+        drop(backend.apply(&[], false, last_token));
+    }
+    applied
 }
 
 /// Returns the refusal to copy `key`, which belongs to `queue`.

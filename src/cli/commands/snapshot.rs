@@ -16,6 +16,7 @@ use super::export::{normalize_key, reject_empty_key};
 use super::import::{ImportSource, for_dry_run, import_source, inside_queue};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::lineage::{Lineage, Relation};
+use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME};
 use crate::base::node::{Children as Nodes, Node};
 use crate::base::os::links;
 use crate::cli::args::{ImportMode, SnapshotCommand, SnapshotRestore};
@@ -27,9 +28,10 @@ use crate::cli::ownership;
 use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
-use crate::cli::transfer::document::{Children, Document};
+use crate::cli::transfer::document::{Children, Document, name};
 use crate::cli::transfer::plan::RemainingTtls;
 use crate::cli::transfer::queues;
+use crate::cli::transfer::stored::StoredNode;
 use crate::compat::key_encoding;
 use crate::consensus::wal::WalError;
 use crate::engine::verify_backup;
@@ -377,7 +379,11 @@ impl SavedKeys {
             }
         }
         if node.is_queue() {
-            queues::mark(&mut children);
+            let parts = [TICKETS_NAME, CLAIMS_NAME].into_iter().filter_map(|part| node.child(part));
+            let parts = Vec::from_iter(parts.map(|part| StoredNode::of(part, self.time, false)));
+            let tickets =
+                queues::stored_tickets(|wanted| parts.iter().find(|part| name(&part.key) == wanted));
+            queues::mark(&mut children, tickets);
         }
         Some(Document::Directory(children))
     }

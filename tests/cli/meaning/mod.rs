@@ -5,7 +5,8 @@
 //! 1. Only leases, registrations, locks, jobs and renewals keep a key alive. An edit of its value does not.
 //! 2. An edit is whole, and so is its undo. Nothing returns that has expired.
 //! 3. No amount of work pushes the edits of a quiet directory out of the history.
-//! 4. A queue is written as a whole or not at all, a copied claim holds nothing, and a worker learns of a void claim.
+//! 4. A queue is written as a whole or not at all, with the state of each task. A copied claim holds nothing, a worker learns of
+//!    a void claim, and the tokens of a task keep growing.
 //! 5. A value that was masked stays masked.
 //! 6. A full store can be drained.
 //!

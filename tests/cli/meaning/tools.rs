@@ -1,13 +1,15 @@
 //! Uses each tool on a [`World`], and checks the laws.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use spinney::error::ErrorKind;
+use spinney::queue::Task;
 use spinney::{Edit, Error, Index, Store};
 
 use super::world::{
-    Account, Class, EDITS, Files, HOUR, SECRET_WORD, Served, World, assert_roles, drain, queue_of,
+    Account, Class, EDITS, Files, HOUR, SECRET_WORD, Served, World, assert_roles, copied_tasks, drain,
+    queue_of,
 };
 use super::{Kind, Tool};
 use crate::support::{backup_of, directory, wait_until};
@@ -35,13 +37,22 @@ struct Earlier {
     index: Index,
     data: Files,
     tasks: Vec<u64>,
+    /// All tasks with their states, also the delayed and failed ones.
+    listed: Vec<Task<Account>>,
+    tokens: BTreeMap<u64, Index>,
 }
 
 impl Earlier {
     fn of(world: &World) -> Self {
         let mut data = world.files(Class::Data);
         data.0.remove(SHORT_LIVED);
-        Self { index: world.store.index(), data, tasks: world.tasks.clone() }
+        Self {
+            index: world.store.index(),
+            data,
+            tasks: world.tasks.clone(),
+            listed: copied_tasks(&world.store),
+            tokens: world.tokens.clone(),
+        }
     }
 }
 
@@ -187,10 +198,11 @@ fn revert(mut world: World) {
     assert!(part.is_err(), "a part of a queue is reverted: {part:?}");
 
     world.store.revert(Kind::Queue.dir(), earlier.index).wait().unwrap();
+    assert_eq!(copied_tasks(&world.store), earlier.listed);
     let finished = assert_claims_are_valid_or_lost(&mut world);
     let left = Vec::from_iter(earlier.tasks.iter().copied().filter(|task| !finished.contains(task)));
-    assert_eq!(drain(&world.store, left.len()), left);
-    assert!(world.served.queue().is_empty());
+    assert_eq!(drain(&world.store, &world.tokens), left);
+    assert_is_drained(&world.store);
 }
 
 fn export_and_import(mut world: World) {
@@ -239,10 +251,13 @@ fn restore_prefix(mut world: World) {
     assert_copies_to_new_store(&earlier, &restore);
 }
 
-fn restore_whole(world: World) {
+fn restore_whole(mut world: World) {
     write_short_lived(&world.store);
-    let (earlier, alive) = (Earlier::of(&world), world.files(Class::KeptAlive));
+    let (mut earlier, alive) = (Earlier::of(&world), world.files(Class::KeptAlive));
     let backup = backup_of(&world.store);
+    // The tokens in the restored store must also exceed those that the backup has never seen.
+    (0..5).for_each(|_| world.hold_a_claim());
+    earlier.tokens = world.tokens.clone();
     wait_for_short_lived(&world.store);
 
     let scratch = directory();
@@ -334,7 +349,14 @@ fn full_store(mut world: World) {
             .wait()
             .unwrap();
     }
-    assert!(queue.is_empty());
+    assert_is_drained(&worker);
+}
+
+/// Checks that only delayed and failed tasks are left.
+#[track_caller]
+fn assert_is_drained(store: &Store) {
+    let counts = queue_of(store).counts().unwrap();
+    assert_eq!(counts.ready + counts.running, 0, "{counts:?}");
 }
 
 /// Runs a command that takes `/shop` back. It must leave the queue and the keys that are kept alive alone, and name the queue.
@@ -366,18 +388,19 @@ fn assert_copies_to_new_store(earlier: &Earlier, words: &[&str]) {
     assert_is_whole_copy(&target, earlier);
 }
 
-/// Checks that the secrets in `copy` are masked, and that its queue is a queue, with all tasks in order and none of them held.
+/// Checks that the secrets in `copy` are masked, and that its queue is a queue, with all tasks in their order and states, and none of them held.
 #[track_caller]
 fn assert_is_whole_copy(copy: &Served, earlier: &Earlier) {
     assert_roles(&copy.store);
     copy.masked(&["tree", "/shop"]);
     copy.masked(&["history", "/shop"]);
 
+    assert_eq!(copied_tasks(&copy.store), earlier.listed);
     let index = copy.store.index();
     copy.queue().push(&Account::new(1)).wait().unwrap();
-    assert_eq!(drain(&copy.store, earlier.tasks.len() + 1), [&earlier.tasks[..], &[1]].concat());
+    assert_eq!(drain(&copy.store, &earlier.tokens), [&earlier.tasks[..], &[1]].concat());
     copy.store.revert("/shop", index).wait().unwrap();
-    assert!(copy.queue().is_empty(), "a revert has brought finished tasks back");
+    assert_is_drained(&copy.store);
 }
 
 /// Ends all claims. Each can be finished, or its worker learns that it is lost. Returns the numbers of the finished tasks.

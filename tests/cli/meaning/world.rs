@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use spinney::http::Running;
 use spinney::internals::tree::{Value, v3};
 use spinney::internals::{Random, role_of, submit_v3};
-use spinney::locks::{Claim, Lease, Lock, Queue, Registration, Schedule};
+use spinney::locks::{Lease, Lock, Registration, Schedule};
+use spinney::queue::Task;
 use spinney::settings::{Live, Secret};
-use spinney::{Node, Store, Table, Timestamp};
+use spinney::{Claim, Index, Node, Queue, Store, Table, TaskState, Timestamp};
 
 use super::{Kind, Tool, kind_with_role};
 use crate::history::serve;
@@ -152,15 +153,26 @@ pub(super) fn queue_of(store: &Store) -> Queue<Account> {
     store.queue(Kind::Queue.dir()).unwrap().with_claim_ttl(HOUR)
 }
 
-/// Finishes all tasks that nobody holds, and returns their numbers.
-pub(super) fn drain(store: &Store, count: usize) -> Vec<u64> {
+/// Returns the tasks in `store` as a copy has them: a running one is ready.
+pub(super) fn copied_tasks(store: &Store) -> Vec<Task<Account>> {
+    let mut tasks = Vec::from_iter(queue_of(store).tasks().unwrap().map(Result::unwrap));
+    for task in tasks.iter_mut().filter(|task| matches!(task.state, TaskState::Running { .. })) {
+        task.state = TaskState::Ready;
+    }
+    tasks
+}
+
+/// Finishes all tasks that can go out, and returns their numbers. Each token must exceed the task's in `tokens`.
+pub(super) fn drain(store: &Store, tokens: &BTreeMap<u64, Index>) -> Vec<u64> {
     let queue = queue_of(store);
     let finish_next = |_| {
-        let claim = queue.claim().wait_timeout(Duration::from_secs(60)).unwrap().expect("a task is free");
+        let claim = queue.try_claim().wait().unwrap()?;
+        let number = claim.task().number;
+        assert!(Some(&claim.lock().token()) > tokens.get(&number), "the token of {number} has not grown");
         store.transact(|txn| txn.finish(&claim)).wait().unwrap();
-        claim.task().number
+        Some(number)
     };
-    (0..count).map(finish_next).collect()
+    (0..10_000).map_while(finish_next).collect()
 }
 
 pub(super) struct World {
@@ -169,8 +181,12 @@ pub(super) struct World {
     pub(super) random: Random,
     /// Makes each value new. It has four digits, so that values keep their size.
     number: u64,
-    /// The numbers of the unfinished tasks, in order.
+    /// The numbers of the tasks that are ready or running, in order.
     pub(super) tasks: Vec<u64>,
+    /// The ids of the delayed and failed tasks.
+    parked: Vec<String>,
+    /// The latest fencing token of each task that was claimed, by its number.
+    pub(super) tokens: BTreeMap<u64, Index>,
     pub(super) claims: Vec<Claim<Account>>,
     pub(super) lock: Option<Lock>,
     registration: Registration,
@@ -199,6 +215,8 @@ impl World {
             random: Random::new(seed),
             number: 1_000,
             tasks: Vec::new(),
+            parked: Vec::new(),
+            tokens: BTreeMap::new(),
             claims: Vec::new(),
             lock: None,
             registration: store.announce(format!("{}/a", Kind::Registration.dir()), "0000", HOUR).unwrap(),
@@ -209,6 +227,7 @@ impl World {
         world.run_job();
         Kind::ALL.iter().for_each(|kind| world.step(*kind));
         world.work(30);
+        (0..3).for_each(|way| world.park(way));
         world.hold_a_claim();
         world
     }
@@ -327,19 +346,58 @@ impl World {
                 self.tasks.retain(|task| *task != claim.task().number);
             }
             Kind::Queue if choice == 1 => self.hold_a_claim(),
+            Kind::Queue if choice == 2 && !self.parked.is_empty() && self.random.one_in(3) => {
+                let id = self.parked.swap_remove(self.random.index(self.parked.len()));
+                assert!(self.served.queue().cancel(id).wait().unwrap());
+            }
+            Kind::Queue if choice == 2 => {
+                let way = self.random.index(3);
+                self.park(way);
+            }
             Kind::Queue => self.push(),
         }
     }
 
+    /// Pushes a task that may have an id and a group of its own. Returns its number and its id.
+    fn push_after(&mut self, delay: Duration) -> (u64, String) {
+        let (number, queue) = (self.next_number(), self.served.queue());
+        let account = Account::new(number);
+        let mut task = queue.task(&account).after(delay);
+        if self.random.one_in(2) {
+            task = task.id(format!("{}{number}", self.random.pick(&["a/", "%", "_", "a b", "ü"])));
+        }
+        if self.random.one_in(2) {
+            task = task.group(format!("_g/{number}"));
+        }
+        (number, task.push().wait().unwrap())
+    }
+
     pub(super) fn push(&mut self) {
-        let number = self.next_number();
-        self.served.queue().push(&Account::new(number)).wait().unwrap();
+        let (number, _) = self.push_after(Duration::ZERO);
         self.tasks.push(number);
     }
 
     pub(super) fn hold_a_claim(&mut self) {
         self.push();
-        self.claims.push(self.served.queue().claim().wait().unwrap());
+        let claim = self.served.queue().claim().wait().unwrap();
+        self.tokens.insert(claim.task().number, claim.lock().token());
+        self.claims.push(claim);
+    }
+
+    /// Adds a task that does not go out, in one of three ways: it is pushed with a delay, is retried later, or fails.
+    fn park(&mut self, way: usize) {
+        if way == 0 {
+            let (_, id) = self.push_after(HOUR);
+            return self.parked.push(id);
+        }
+        self.hold_a_claim();
+        let claim = self.claims.pop().unwrap();
+        let end = self
+            .store
+            .transact(|txn| if way == 1 { txn.retry(&claim, HOUR) } else { txn.fail(&claim, "no/such") });
+        end.wait().unwrap();
+        self.tasks.retain(|task| *task != claim.task().number);
+        self.parked.push(claim.id().to_owned());
     }
 
     /// Completes one period of the job, and leaves only its record.

@@ -131,7 +131,7 @@ fn is_bookkeeping(name: &str, shape: Shape<'_>) -> bool {
             text == WHOLE_LIST.as_bytes() || starts.iter().any(|start| text.starts_with(start.as_bytes()))
         }
         (SECRET_MARKS_NAME, Shape::EmptyValues) | (OWN_VALUE, _) => true,
-        (queues::MARK_NAME, Shape::Text(text)) => text == queues::MARK_VALUE.as_bytes(),
+        (queues::MARK_NAME, Shape::Text(text)) => !text.is_empty() && text.iter().all(u8::is_ascii_digit),
         _ => name.strip_prefix(ESCAPE).is_some_and(|digits| {
             digits.len().is_multiple_of(2)
                 && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))

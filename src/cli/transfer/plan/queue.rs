@@ -3,6 +3,7 @@
 use super::{ImportPlan, Precondition};
 use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::meaning::{CLAIMS_NAME, Role, TASKS_NAME, TICKETS_NAME};
+use crate::base::node::ticket::Ticket;
 use crate::cli::terminal;
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::queues;
@@ -20,6 +21,13 @@ impl ImportPlan {
         let is_in_file = queues::is_marked(children);
         let has_parts = children.keys().any(|name| queues::is_part(name));
         let is_named = self.rules.named.as_deref() == Some(key);
+        let is_known =
+            |mark: &Document| matches!(mark, Document::Value(value) if queues::is_known_mark(value));
+        if !children.get(queues::MARK_NAME).is_none_or(is_known) {
+            return Err(format!(
+                "{shown} is a queue of an unknown format; use the version of spinney that has exported it"
+            ));
+        }
 
         let empty = Children::new();
         let part = |name| match children.get(name) {
@@ -83,7 +91,7 @@ impl ImportPlan {
         let is_queue = stored.is_some_and(StoredNode::is_queue);
         let stored_part = |name| stored.and_then(|dir| dir.child(name));
         for part in [TICKETS_NAME, CLAIMS_NAME, TASKS_NAME].into_iter().filter_map(stored_part) {
-            // Removing the directory of claims fails if a worker has claimed a task meanwhile.
+            // If a worker has claimed a task meanwhile, removing its ticket fails, or for a worker of 0.11 the directory of claims.
             if is_queue && name(&part.key) != CLAIMS_NAME {
                 entries(part).for_each(|entry| self.remove_all(entry));
             } else {
@@ -111,10 +119,17 @@ impl ImportPlan {
 
         // Each write takes an index. So these names are new, and lower than the name of any later ticket.
         let tickets_dir = below(key, TICKETS_NAME);
-        for (index, id) in (self.rules.index + 1..).zip(tickets.values()) {
-            self.add_all(&below(&tickets_dir, &format!("{index:020}")), id, Role::InQueue);
+        for (index, ticket) in (self.rules.index + 1..).zip(tickets.values()) {
+            self.add_all(&below(&tickets_dir, &format!("{index:020}")), ticket, Role::InQueue);
         }
         Ok(())
+    }
+
+    /// Returns the highest fencing token in the tickets that the plan writes, or 0.
+    pub(crate) fn last_token(&self) -> u64 {
+        let tickets = self.steps.iter().filter(|step| step.role == Role::InQueue);
+        let texts = tickets.filter_map(|step| str::from_utf8(step.after.as_deref()?).ok());
+        texts.map(|text| Ticket::parse(text).token.get()).max().unwrap_or_default()
     }
 
     pub(super) fn remove_all(&mut self, node: &StoredNode) {
@@ -150,16 +165,16 @@ fn entries(part: &StoredNode) -> impl Iterator<Item = &StoredNode> {
     part.children().iter().filter(|child| name(&child.key) != SECRET_MARKS_NAME)
 }
 
-/// Returns whether the stored `queue` has exactly these `tasks`, in the order of these `tickets`.
+/// Returns whether the stored `queue` has exactly these `tasks`, with the order and the states of these `tickets`.
 fn has_content(queue: &StoredNode, tasks: &Children, tickets: &Children) -> bool {
     let stored = |name| Vec::from_iter(queue.child(name).into_iter().flat_map(entries));
     let stored_tasks = stored(TASKS_NAME);
-    let stored_tickets = stored(TICKETS_NAME);
+    let stored_tickets = queues::stored_tickets(|part| queue.child(part));
 
     stored_tasks.len() == tasks.keys().filter(|name| *name != SECRET_MARKS_NAME).count()
         && stored_tasks.iter().all(|task| is_among(task, tasks))
-        && stored_tickets.len() == tickets.len()
-        && stored_tickets.iter().zip(tickets.values()).all(|(ticket, id)| is_equal(ticket, id))
+        && stored(TICKETS_NAME).len() == tickets.len()
+        && stored_tickets.values().eq(tickets.values())
 }
 
 fn is_among(node: &StoredNode, children: &Children) -> bool {
