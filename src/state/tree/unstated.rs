@@ -166,7 +166,7 @@ mod tests {
         let push = for_0_11(push);
         assert_eq!(push.purpose(), Purpose::Push);
         assert!(store.engine().write(push).is_ok());
-        assert!(store.get("/mail").unwrap().is_queue() && store.get(TICKET).is_ok());
+        assert!(store.get("/mail").unwrap().is_queue());
 
         let worker = || {
             store

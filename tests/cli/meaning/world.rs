@@ -321,7 +321,11 @@ impl World {
             Kind::FieldTable => {
                 let plans = store.table::<Plan>(kind.dir()).unwrap();
                 let plans = if choice == 1 { plans.with_ttl(ttl) } else { plans };
-                let plan = if self.random.one_in(3) { Plan::Free } else { Plan::Paid { seats: number } };
+                // The same value with another TTL would be a renewal, which is no edit.
+                let is_expiring_file =
+                    current.as_ref().is_some_and(|old| !old.is_dir() && old.deadline().is_some());
+                let is_free = self.random.one_in(3) && !(choice == 1 && is_expiring_file);
+                let plan = if is_free { Plan::Free } else { Plan::Paid { seats: number } };
                 write_entry(&plans, name, (choice != 0 || current.is_none()).then_some(&plan));
             }
             Kind::JsonTable => {
