@@ -132,7 +132,7 @@ impl<T> Claim<T> {
 
 impl HeldTicket {
     fn ticket(&self) -> Ticket<'_> {
-        Ticket::parse(self.file.text().unwrap_or_default()).written_at(self.file.modified())
+        Ticket::of(&self.file)
     }
 
     fn is_stored_as(&self, file: Option<&Node>) -> bool {

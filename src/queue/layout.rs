@@ -4,7 +4,7 @@
 //!   tasks/ID                       the task, as an entry of a table
 //!   order/00000000000000000017     its *ticket*, created in order, with all its state: see `base/node/ticket.rs`
 //!   workers/00000000000000000021   a contender for each claim, with the worker's name
-//!   claims/_retried                rewritten whenever a failed task returns to its group
+//!   claims/_retried                rewritten whenever a task returns to its group
 //!   claims/00000000000000000017    `1 ATTEMPTS TOKEN`: the latest claim by a worker of 0.11
 //! ```
 //! A claim creates its contender and rewrites the ticket in one write, so the contender is named after the index before the
@@ -15,7 +15,7 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::contender::{contender_id, decode_contender};
-use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
+use crate::base::node::meaning::{CLAIMS_NAME, RETRIED_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::node::ticket::{Status, Ticket};
 use crate::base::node::{Children, Node};
 use crate::error::Error;
@@ -26,8 +26,6 @@ use crate::typed::convert::content::below;
 
 /// The length of the name of a key that is created in order.
 const NUMBER_DIGITS: usize = 20;
-
-const RETRIED_NAME: &str = "_retried";
 
 /// The keys of one queue.
 #[derive(Clone, Debug)]
@@ -108,17 +106,31 @@ impl QueueView {
     pub(super) fn cleanup(&self) -> Option<Transaction> {
         let is_empty = |dir: &&Node| dir.entries().is_some_and(Children::is_empty);
         self.order.as_ref().filter(is_empty).filter(|order| order.facts().role() == Some(Role::QueuePart))?;
-        let empty = [&self.tasks, &self.claims, &self.workers].into_iter().flatten().filter(is_empty);
-        let remove =
-            |dir: &Node| Delete { key: dir.key().clone(), dir: true, recursive: false, condition: None };
-        let operations = empty.map(|dir| Operation::Delete(remove(dir))).collect();
+        let mut unused =
+            Vec::from_iter([&self.tasks, &self.claims, &self.workers].into_iter().flatten().filter(is_empty));
+        if let Some(claims) = self.claims.as_ref().filter(|claims| claims.children().next().is_none())
+            && let Some(retried) = claims.child(RETRIED_NAME)
+        {
+            unused.extend([retried, claims]);
+        }
+
+        // The write fails if a directory is no longer empty.
+        let remove = |node: &Node| {
+            Operation::Delete(Delete {
+                key: node.key().clone(),
+                dir: node.is_dir(),
+                recursive: false,
+                condition: None,
+            })
+        };
+        let operations = unused.into_iter().map(remove).collect();
         let write = Transaction { purpose: Purpose::Cleanup, ..Transaction::of(operations) };
         Some(write).filter(|write| !write.operations.is_empty())
     }
 
     fn read<'a>(&'a self, file: &'a Node) -> Option<StoredTask<'a>> {
         number_of(file)?;
-        let mut ticket = Ticket::parse(file.text().unwrap_or_default()).written_at(file.modified());
+        let mut ticket = Ticket::of(file);
         let claim_of_0_11 = self.claims.as_ref().and_then(|claims| claims.child(file.name()));
 
         let holder = if let Status::Claimed(claim) = ticket.status {
@@ -151,7 +163,7 @@ impl<'a> StoredTask<'a> {
 
     /// Decides what to do with this task, which is next in line.
     pub(super) fn step(&self, now: Timestamp, attempts_max: Option<u32>) -> Step<'a> {
-        let is_lost = matches!(self.ticket.status, Status::Claimed(_));
+        let is_lost = self.ticket.is_claimed();
         let ticket = if is_lost { self.ticket.lost(now) } else { self.ticket }.limited_to(attempts_max);
         if ticket.status == Status::Waiting && !ticket.is_delayed(now) {
             Step::Claim(ticket)
@@ -183,7 +195,7 @@ impl Layout {
     ) -> Result<Transaction, Error> {
         let mut write = self.rewrite(task, claimed, Purpose::Claim)?;
 
-        // Only a retry puts a task ahead of the first one of its group. Two workers could otherwise each see another one first.
+        // Only a retry, an undo or a revert puts a task ahead of the first one of its group. Two workers could otherwise each see another one first.
         if claimed.group.is_some() {
             let retried = queue.claims.as_ref().and_then(|claims| claims.child(RETRIED_NAME));
             write.checks.push(is_unchanged(&self.retried, retried));

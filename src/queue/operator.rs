@@ -124,7 +124,7 @@ impl Operator {
                     all.operations.extend(write.operations);
                     count += 1;
                 }
-                Ok(Some(all).filter(|_| count > 0))
+                Ok((count > 0).then_some(all))
             })
             .await?;
             total += count;

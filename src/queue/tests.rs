@@ -289,7 +289,7 @@ impl Model {
     fn end(&mut self, position: usize, end: End) {
         let RunningClaim { claim, file } = &self.claims[position];
         let (number, contender) = (*claim.task(), claim.lock().key().clone());
-        let ticket = Ticket::parse(file.text().unwrap()).written_at(file.modified());
+        let ticket = Ticket::of(file);
         let rewrite = |next: Ticket<'_>| Ok(layout::end_claim(file.key(), file.value(), next));
         let in_transaction = |writes: &dyn Fn(&mut TableTransaction) -> Result<(), Error>| {
             TableTransaction::blind(&self.store, writes).map(|command| command.transaction().unwrap().clone())
