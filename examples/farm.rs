@@ -1,5 +1,6 @@
 //! A render farm of three members. One pushes frames, and two render them. One of those is killed with SIGKILL while it
-//! holds a frame, and still each frame is finished exactly once.
+//! holds a frame, and still no frame is lost or finished twice. Some frames fail, and are retried after a growing pause. One
+//! never succeeds, and is set aside with its reason.
 //!
 //! ```text
 //!   cargo run --example farm
@@ -16,13 +17,18 @@ use std::{env, thread};
 
 use serde::{Deserialize, Serialize};
 use spinney::error::ErrorKind;
-use spinney::{Store, TableEvent};
+use spinney::{Store, TableEvent, TaskState};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const FRAMES: u32 = 12;
 const TTL: Duration = Duration::from_secs(2);
+const ATTEMPTS_MAX: u32 = 4;
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// This frame can never be rendered.
+const BROKEN_FRAME: u32 = 7;
 
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Frame {
@@ -49,26 +55,41 @@ fn run_worker(store: &Store) -> Result<()> {
         process::exit(0)
     });
 
-    let queue = store.queue::<Frame>("/render")?.with_claim_ttl(TTL);
+    let queue = store.queue::<Frame>("/render")?.with_claim_ttl(TTL).with_max_attempts(ATTEMPTS_MAX);
     let images = store.table::<Image>("/images")?;
     loop {
         let claim = queue.claim().wait()?;
         let name = claim.task().number.to_string();
         writeln!(io::stdout(), "{name}")?;
-        thread::sleep(Duration::from_millis(200));
-        let image = Image { worker: store.name().to_owned(), attempt: claim.attempts() };
+        let rendered = render(claim.task(), store.name(), claim.attempts());
 
-        let finish = store.transact(|txn| {
-            txn.finish(&claim)?;
-            txn.insert(&images, &name, &image)
+        let end = store.transact(|txn| match &rendered {
+            Ok(image) => {
+                txn.finish(&claim)?;
+                txn.insert(&images, &name, image)
+            }
+            Err(_) if claim.attempts() < ATTEMPTS_MAX => {
+                txn.retry(&claim, FIRST_PAUSE * 2_u32.pow(claim.attempts() - 1))
+            }
+            Err(reason) => txn.fail(&claim, reason),
         });
-        match finish.wait() {
-            // The frame is either finished, or returns to the queue.
+        match end.wait() {
+            // Either the transaction was applied, or the frame returns to the queue.
             Err(error) if matches!(error.kind(), ErrorKind::LeaseLost | ErrorKind::Unavailable) => {
                 eprintln!("{error}")
             }
             result => result?,
         }
+    }
+}
+
+/// Every fourth frame succeeds only in its third attempt.
+fn render(frame: &Frame, worker: &str, attempt: u32) -> Result<Image> {
+    thread::sleep(Duration::from_millis(200));
+    match frame.number {
+        BROKEN_FRAME => Err("a texture is missing".into()),
+        number if number % 4 == 0 && attempt < 3 => Err("the GPU is out of memory".into()),
+        _ => Ok(Image { worker: worker.to_owned(), attempt }),
     }
 }
 
@@ -90,7 +111,7 @@ fn run_farm() -> Result<()> {
     println!("ann is killed while she renders frame {frame}");
 
     let mut finished = 0;
-    while finished < FRAMES {
+    while finished < FRAMES - 1 {
         match images.recv_timeout(TIMEOUT)? {
             TableEvent::Resync(all) => finished = u32::try_from(all.count())?,
             TableEvent::Change { name, old, new, .. } => {
@@ -102,7 +123,18 @@ fn run_farm() -> Result<()> {
             }
         }
     }
-    println!("{FRAMES} frames, each finished exactly once; {} are left in the queue", queue.len());
+
+    // A failed task stays in the queue, but does not count for its length.
+    while !queue.is_empty() {
+        thread::sleep(FIRST_PAUSE);
+    }
+    for task in queue.tasks()? {
+        let task = task?;
+        if let TaskState::Failed { reason } = task.state {
+            println!("frame {} has failed after {} attempts: {reason}", task.value.number, task.attempts);
+        }
+    }
+    println!("the other {finished} frames were each finished exactly once");
 
     store.shutdown().wait()?;
     for mut worker in [ann, bob] {

@@ -19,8 +19,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
-use spinney::locks::Queue;
-use spinney::{Store, Table};
+use spinney::{Queue, Store, Table};
 
 use crate::Result;
 use crate::members::Members;
