@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use spinney::Store;
+use spinney::{Node, Store, TaskState};
 
 use super::content::force_snapshot;
 use super::programs::shop::{self, DIR_VARIABLE, Mail, PASSWORD, URL_VARIABLE, User};
@@ -62,12 +62,64 @@ pub(super) fn check_use(server: &Server) {
     let ada = store.table::<User>("/shop/users").unwrap().get("ada").unwrap().unwrap();
     assert_eq!(ada.password.expose(), PASSWORD);
     assert!(store.lock("/shop/lock").try_acquire().wait().unwrap().is_none());
+    check_queue(&store);
+}
 
+/// Checks that the queue has kept its order, its attempts and its claim.
+fn check_queue(store: &Store) {
     let queue = store.queue::<Mail>("/shop/mail").unwrap();
-    let claim = queue.claim().wait().unwrap();
-    assert_eq!((claim.task().to.as_str(), claim.attempts()), ("second", 1));
-    store.transact(|txn| txn.finish(&claim)).wait().unwrap();
-    assert_eq!(queue.len(), 1);
+    let tasks = queue.tasks().unwrap().map(Result::unwrap);
+    let listed = Vec::from_iter(tasks.map(|task| (task.value.to, task.attempts, task.state)));
+    let expected = [
+        ("claimed", 1, TaskState::Running { worker: String::new() }),
+        ("dropped", 2, TaskState::Ready),
+        ("third", 0, TaskState::Ready),
+        ("fourth", 0, TaskState::Ready),
+    ];
+    assert_eq!(listed, expected.map(|(to, attempts, state)| (to.to_owned(), attempts, state)));
+
+    let holder = store.list("/shop/mail/workers").unwrap().remove(0);
+    let finish = |to: &str, attempts: u32| {
+        let claim = queue.try_claim().wait().unwrap().unwrap();
+        assert_eq!((claim.task().to.as_str(), claim.attempts()), (to, attempts));
+        assert!(claim.lock().token() > holder.created());
+        store.transact(|txn| txn.finish(&claim)).wait().unwrap();
+    };
+    queue.push(&Mail { to: "new".to_owned() }).wait().unwrap();
+    finish("dropped", 3);
+    finish("third", 1);
+
+    // The claim ends, as if it had expired.
+    store.delete(holder.key()).unwrap();
+    finish("claimed", 2);
+    finish("fourth", 1);
+    finish("new", 1);
+    let left = store.get("/shop/mail");
+    assert!(left.iter().flat_map(Node::descendants).all(Node::is_dir), "{left:?}");
+}
+
+/// Writes the keys of the queue of [`shop`] as 0.11 did, so that this runs without that release.
+#[test]
+fn the_keys_of_a_queue_of_0_11_are_read() {
+    let store = Store::in_memory();
+    for (number, (to, attempts)) in
+        [("claimed", 1), ("dropped", 2), ("third", 0), ("fourth", 0)].iter().enumerate()
+    {
+        // The ids of one millisecond are in no order.
+        let id = format!("1a3185c5000{:016x}", 9 - number);
+        store.set(format!("/shop/mail/tasks/{id}/to"), *to).unwrap();
+        let ticket = store.create_in_order("/shop/mail/order", &id).unwrap().node.clone();
+        if *attempts > 0 {
+            let contender = format!("shared {number:032x}\n");
+            let worker = store.create_in_order("/shop/mail/workers", &contender).unwrap().node.clone();
+            let record = format!("1 {attempts} {}", worker.created().get());
+            store.set(format!("/shop/mail/claims/{}", ticket.name()), &record).unwrap();
+            if *to == "dropped" {
+                store.delete(worker.key()).unwrap();
+            }
+        }
+    }
+    check_queue(&store);
 }
 
 /// Checks that a revert of `/shop` to the time at which it had only its port leaves the queue and the held keys alone.

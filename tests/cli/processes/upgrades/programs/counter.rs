@@ -40,6 +40,8 @@ const ATTEMPTS_MAX: usize = 100;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Short, so that the lock or the claim of a mirror whose server restarts holds up the others only briefly.
 const TTL: Duration = Duration::from_secs(5);
 
@@ -162,9 +164,11 @@ fn push(store: &Store, name: &str, round: u64) -> Result<(), Error> {
 }
 
 fn finish(store: &Store, _: &str, _: u64) -> Result<(), Error> {
-    let claim = store.queue(QUEUE)?.with_claim_ttl(TTL).claim().wait()?;
+    // A worker of 0.11 skips each task that a newer one has claimed before, and those may be all that are left.
+    let claim = store.queue(QUEUE)?.with_claim_ttl(TTL).claim().wait_timeout(CLAIM_TIMEOUT);
+    let Some(claim) = claim.expect("a claim waits during an outage") else { return Ok(()) };
     match finish_task(store, &claim) {
-        // The task may be finished. A second claim could then wait for a task that nobody pushes.
+        // The task is finished, or returns to the queue.
         Err(error) if is_outage(&error) => Ok(()),
         result => result,
     }

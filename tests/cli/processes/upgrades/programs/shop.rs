@@ -8,7 +8,7 @@
 //!   report     a job whose period is done
 //!   web        a registration
 //!   lock       a lock that is held
-//!   mail       a queue with two tasks, of which the first is claimed
+//!   mail       a queue with a task that is claimed, one that was dropped twice, and two that wait
 //! ```
 
 use std::error::Error;
@@ -54,10 +54,16 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let _registration = store.announce(key("web"), "10.0.0.1", TTL)?;
     let _lock = store.lock(key("lock")).ttl(TTL).acquire().wait()?;
     let queue = store.queue(key("mail"))?.with_claim_ttl(TTL);
-    for to in ["first", "second"] {
+    for to in ["claimed", "dropped", "third", "fourth"] {
         queue.push(&Mail { to: to.to_owned() }).wait()?;
     }
     let _claim = queue.claim().wait()?;
+    for _ in 0..2 {
+        drop(queue.claim().wait()?);
+        while store.get_latest(key("mail/workers"))?.children().count() > 1 {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
 
     // No destructor runs, as in a crash.
     std::process::exit(0)
