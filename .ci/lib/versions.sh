@@ -15,6 +15,7 @@ refusal_tests=processes::upgrades::refusal::
 rolling_tests=(
     processes::upgrades::rolling::
     processes::deploys::mixed_versions::
+    processes::tasks::mixed_versions::
     writes_are_applied_once_during_all_operations
     wiped_disks_and_a_recovery_are_recognized_across_an_upgrade
     members_get_the_setting_during_an_upgrade
@@ -28,6 +29,7 @@ old_programs=(
     0.11:tests/cli/processes/upgrades/programs/shop.rs
     0.11:tests/cli/processes/upgrades/programs/counter.rs
     0.11:tests/cli/processes/deploys/service.rs
+    0.11:tests/cli/processes/tasks/plain_worker.rs
 )
 
 # Builds the CLI and the `old_programs` of `$1`, an item of `earlier_versions`, into target/old/VERSION.

@@ -1,11 +1,10 @@
-//! [`Journal`]: a file to which all replicas append what they do. The order of its lines is that of real time.
+//! What the replicas note in their journal, and the checks of it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+
+pub(super) type Journal = crate::processes::journal::Journal<Event>;
 
 /// Line of the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,41 +35,6 @@ pub(super) enum Event {
     JobHangs {
         edit: u64,
     },
-}
-
-pub(super) struct Journal {
-    file: File,
-    /// Start of a line that is not complete yet.
-    rest: String,
-    events: Vec<Event>,
-}
-
-impl Journal {
-    pub(super) fn open(path: &Path) -> Self {
-        let file = File::options().create(true).read(true).append(true).open(path).unwrap();
-        Self { file, rest: String::new(), events: Vec::new() }
-    }
-
-    /// Appends a line by one system call, so that lines do not mix.
-    ///
-    /// SIGKILL can still cut a line short. So each begins with a line break, too.
-    pub(super) fn note(&self, event: &Event) {
-        let line = format!("\n{}\n", serde_json::to_string(event).unwrap());
-        (&self.file).write_all(line.as_bytes()).unwrap();
-    }
-
-    /// Returns all events so far.
-    pub(super) fn events(&mut self) -> &[Event] {
-        self.file.read_to_string(&mut self.rest).unwrap();
-        let complete = self.rest.rfind('\n').unwrap_or_default();
-        self.events.extend(self.rest[..complete].lines().filter_map(|line| serde_json::from_str(line).ok()));
-        self.rest.drain(..complete);
-        &self.events
-    }
-
-    pub(super) fn count(&mut self, matches: impl Fn(&Event) -> bool) -> usize {
-        self.events().iter().filter(|event| matches(event)).count()
-    }
 }
 
 /// Checks that `stored` has each acknowledged write, no failed one, and none twice.

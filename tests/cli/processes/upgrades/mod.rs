@@ -35,7 +35,7 @@ use crate::support::launcher::clean_command;
 /// the other programs are in the same directory.
 #[derive(Clone)]
 pub(super) struct OldRelease {
-    cli: PathBuf,
+    pub(super) cli: PathBuf,
     /// 11 for version 0.11.
     minor: u32,
 }
@@ -78,6 +78,24 @@ fn start_upgraded(cluster: &mut Cluster, members: impl IntoIterator<Item = usize
         cluster.start(member, "new");
     }
     cluster.wait_until_healthy();
+}
+
+/// Restarts a running member with this version.
+pub(super) fn upgrade(cluster: &mut Cluster, member: usize) {
+    cluster.stop(member);
+    start_upgraded(cluster, [member]);
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
+}
+
+/// Whether writes through `member` record what a key is. Without that record, a key with a TTL that has been edited counts
+/// as a registration, which a revert leaves alone.
+pub(super) fn records_facts(cluster: &Cluster, member: usize) -> bool {
+    let put =
+        |form| content::succeed(cluster.members[member].clients, None, "PUT", "/v2/keys/probe/offer", form);
+    let index = put("value=first&ttl=3600")["node"]["modifiedIndex"].to_string();
+    put("value=second&ttl=3600&prevValue=first");
+    cluster.run(member, &["revert", "/probe", "--to", &index]);
+    cluster.value(member, "/probe/offer").unwrap() == "first"
 }
 
 /// Runs a command that must succeed, and returns its stdout.

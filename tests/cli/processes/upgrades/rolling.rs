@@ -8,11 +8,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spinney::Store;
 
-use super::content::{self, Content, ROOT, assert_same, force_snapshot, metric};
+use super::content::{Content, ROOT, assert_same, force_snapshot, metric};
 use super::programs::counter::{
     self, COUNTERS, FINISHES, NAME_VARIABLE, OUTPUT_PREFIX, QUEUE, ROLE_VARIABLE, Role, WRITES,
 };
-use super::{OldRelease, start_upgraded};
+use super::{OldRelease, records_facts, upgrade};
 use crate::own::run;
 use crate::processes::cluster::{Cluster, url};
 use crate::processes::roles::member_list;
@@ -93,17 +93,6 @@ fn wait_for_writes(cluster: &Cluster, counters: &[Counter]) {
     }
 }
 
-/// Whether writes through `member` record what a key is. Without that record, a key with a TTL that has been edited counts
-/// as a registration, which a revert leaves alone.
-fn records_facts(cluster: &Cluster, member: usize) -> bool {
-    let put =
-        |form| content::succeed(cluster.members[member].clients, None, "PUT", "/v2/keys/probe/offer", form);
-    let index = put("value=first&ttl=3600")["node"]["modifiedIndex"].to_string();
-    put("value=second&ttl=3600&prevValue=first");
-    cluster.run(member, &["revert", "/probe", "--to", &index]);
-    cluster.value(member, "/probe/offer").unwrap() == "first"
-}
-
 /// Each server has a mirror of each version, before and after its own upgrade. Two further members, one of each version,
 /// write through the library.
 #[test]
@@ -167,12 +156,6 @@ fn assert_each_task_is_finished_once(cluster: &Cluster) {
     let finishes = store.list(FINISHES).unwrap();
     assert!(!finishes.is_empty());
     finishes.iter().for_each(|task| assert_eq!(task.text(), Some("1"), "{}", task.key()));
-}
-
-fn upgrade(cluster: &mut Cluster, member: usize) {
-    cluster.stop(member);
-    start_upgraded(cluster, [member]);
-    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
 }
 
 fn make_leader(cluster: &Cluster, member: usize) {
