@@ -8,7 +8,7 @@ use super::layout::QueueView;
 use super::line::Line;
 use crate::base::model::edit::Attribution;
 use crate::error::Error;
-use crate::state::tree::{AttributedTransaction, Check, Command, Transaction};
+use crate::state::tree::{AttributedTransaction, Check, Command, Purpose, Transaction};
 use crate::store::{Store, Waiter};
 use crate::typed::convert::names;
 use crate::typed::table::refuse_write_in_transaction;
@@ -22,6 +22,8 @@ pub(crate) struct Operator {
     dispatcher: Arc<Dispatcher>,
     attribution: Attribution,
     conditions: Vec<Check>,
+    /// A program's writes count as work, so that they push no other edit out of the history.
+    purpose: Purpose,
 }
 
 impl<T> Queue<T> {
@@ -57,6 +59,7 @@ impl<T> Queue<T> {
             dispatcher,
             attribution: Attribution::default(),
             conditions: Vec::new(),
+            purpose: Purpose::Entries,
         })
     }
 }
@@ -71,7 +74,7 @@ impl Operator {
         conditions: Vec<Check>,
     ) -> Result<Self, Error> {
         let dispatcher = Dispatcher::of(store, &super::layout::Layout::new(dir)?)?;
-        Ok(Self { store: store.clone(), dispatcher, attribution, conditions })
+        Ok(Self { store: store.clone(), dispatcher, attribution, conditions, purpose: Purpose::Edit })
     }
 
     /// Whether the queue has a task with this `id`, according to local memory.
@@ -142,7 +145,7 @@ impl Operator {
         for _ in 0..ATTEMPTS_MAX {
             let Some(transaction) = self.dispatcher.read(&mut plan)?? else { return Ok(false) };
             let write = AttributedTransaction {
-                transaction,
+                transaction: Transaction { purpose: self.purpose, ..transaction },
                 advance_to: None,
                 attribution: self.attribution.clone(),
             };

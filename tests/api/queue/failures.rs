@@ -267,3 +267,16 @@ fn a_refused_push_gives_advice_for_a_queue() {
     let nested = nested.unwrap_err().to_string();
     assert!(!none.contains("Table") && nested.contains("queue_with"), "{none}\n{nested}");
 }
+
+#[test]
+#[ignore = "long"]
+fn cancels_push_no_other_edit_out_of_the_history() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let edit = store.set("/app/port", 80).unwrap().index();
+    for task in 0..12_000 {
+        queue.task(&task).id("next").after(HOUR).push().wait().unwrap();
+        assert!(queue.retry("next").wait().unwrap() && queue.cancel("next").wait().unwrap());
+    }
+    assert_eq!(store.edits("/app").wait().unwrap()[0].index, edit);
+}
