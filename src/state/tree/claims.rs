@@ -8,8 +8,11 @@ use crate::base::model::ids::Index;
 use crate::base::node::Node;
 use crate::base::node::contender::contender_id;
 use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
-use crate::base::node::ticket::Ticket;
+use crate::base::node::ticket::{Status, Ticket};
 use crate::base::node::unrecorded::is_ticket;
+
+/// The most that claims can add to a ticket or a claim record. It covers the numbers, and the longest reason of a failure.
+const STATE_BYTES_MAX: usize = 1_200;
 
 impl Transaction {
     /// Whether this transaction would only begin or end claims in the queues below `root`.
@@ -45,9 +48,15 @@ impl Transaction {
             }) => {
                 let text = str::from_utf8(&value.0).unwrap_or_default();
                 if is_in(TICKETS_NAME) {
-                    Ticket::recognise(text).is_some_and(|new| self.keeps_task(key, new, root))
+                    let is_small =
+                        |new: &Ticket<'_>| text.len() <= new.as_pushed().to_string().len() + STATE_BYTES_MAX;
+                    Ticket::recognise(text)
+                        .filter(is_small)
+                        .is_some_and(|new| self.keeps_task(key, new, root))
                 } else {
-                    is_in(CLAIMS_NAME) && Ticket::parse("").with_claim_of_0_11(text).is_some()
+                    is_in(CLAIMS_NAME)
+                        && text.len() <= STATE_BYTES_MAX
+                        && Ticket::parse("").with_claim_of_0_11(text).is_some()
                 }
             }
             OperationRef::Put(_) => false,
@@ -69,8 +78,10 @@ impl Transaction {
                 Expect::Unchanged { nodes, .. } => nodes > 0,
                 Expect::Absent => false,
             });
-        requires_ticket
-            && root.descendant(key).is_none_or(|old| Ticket::of(old).as_pushed() == new.as_pushed())
+        // No worker changes a failed task.
+        let is_same_task =
+            |old: Ticket<'_>| old.as_pushed() == new.as_pushed() && !matches!(old.status, Status::Failed(_));
+        requires_ticket && root.descendant(key).map(Ticket::of).is_none_or(is_same_task)
     }
 }
 
@@ -114,6 +125,7 @@ mod tests {
             (vec![claim()], Purpose::Edit, true),
             (vec![claim()], Purpose::Claim, false),
             (vec![set(file.key(), "anything")], Purpose::Claim, true),
+            (vec![set(file.key(), &ticket.failed(&"x".repeat(2_000)).to_string())], Purpose::Claim, true),
             (vec![set(file.key(), &Ticket { id: "b", ..ticket }.to_string())], Purpose::Claim, true),
             (vec![set("/plain/order/00000000000000000001", "2/a//5//1/0/0/waiting")], Purpose::Claim, true),
             (vec![claim(), set("/mail/tasks/a", "2")], Purpose::Claim, true),
