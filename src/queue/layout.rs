@@ -108,9 +108,11 @@ impl QueueView {
         self.order.as_ref().filter(is_empty).filter(|order| order.facts().role() == Some(Role::QueuePart))?;
         let mut unused =
             Vec::from_iter([&self.tasks, &self.claims, &self.workers].into_iter().flatten().filter(is_empty));
+        let mut checks = Vec::new();
         if let Some(claims) = self.claims.as_ref().filter(|claims| claims.children().next().is_none())
             && let Some(retried) = claims.child(RETRIED_NAME)
         {
+            checks.push(is_unchanged(retried.key(), Some(retried)));
             unused.extend([retried, claims]);
         }
 
@@ -124,7 +126,7 @@ impl QueueView {
             })
         };
         let operations = unused.into_iter().map(remove).collect();
-        let write = Transaction { purpose: Purpose::Cleanup, ..Transaction::of(operations) };
+        let write = Transaction { checks, operations, purpose: Purpose::Cleanup };
         Some(write).filter(|write| !write.operations.is_empty())
     }
 

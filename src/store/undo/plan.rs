@@ -147,8 +147,15 @@ impl<'a> Undo<'a> {
     /// Returns those of the [parents](Undo::parents) that have been removed since the edit, even if they exist again.
     pub(super) fn replaced_parents(&self) -> BTreeSet<Key> {
         let is_replaced = |path: &&str| {
-            let current = self.view.root().descendant(path);
-            current.is_none_or(|dir| !dir.is_dir() || dir.created() > self.edit.index)
+            let root = self.view.root();
+            // A drained queue removes its empty parts, and any write creates them again.
+            let is_part = key::parent(path).and_then(|dir| root.descendant(dir)).is_some_and(|queue| {
+                queue.has_queue_part(key::name(path))
+                    && queue.created() < self.edit.index
+                    && key::name(path) != TICKETS_NAME
+            });
+            !is_part
+                && root.descendant(path).is_none_or(|dir| !dir.is_dir() || dir.created() > self.edit.index)
         };
         self.parents().into_iter().filter(is_replaced).map(Key::from_canonical).collect()
     }
