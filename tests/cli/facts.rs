@@ -183,6 +183,10 @@ fn a_named_queue_is_replaced_and_its_inside_is_refused() {
     let (code, _, err) = site.run("import --yes /mail -", r#"{"tasks": {"a": 1}}"#);
     assert!(code == 1 && err.contains("only some of its keys"), "{err}");
 
+    let cut = r#"{"_spinney_queue": "2", "order": {"00000000000000000001": "2/a//5//0/0/0/waiting"}}"#;
+    let (code, _, err) = site.run("import --yes /mail -", cut);
+    assert!(code == 1 && err.contains("the task a, but not its content"), "{err}");
+
     site.store.set("/shop/order/first", "a book").unwrap();
     let (code, _, err) = site.run("import --yes /shop -", &file);
     assert!(code == 1 && err.contains("/shop/order holds other data"), "{err}");

@@ -339,9 +339,12 @@ pub(super) fn import_source(
     let index_change = IndexChange { from: index, to, ends_history: source_index.is_some() };
     let applied = apply_and_report(context, backend, key, &plan, options, index_change);
 
-    if applied.is_ok() && last_token.is_some() {
-        // A user who may not raise the index can still import.
-        drop(backend.apply(&[], false, last_token));
+    // The tasks are imported, so this is no failure. A user may also lack the permission to raise the index.
+    if let (Ok(()), Some(token)) = (&applied, last_token)
+        && backend.apply(&[], false, last_token).is_err()
+    {
+        let risk = "so a revert or another import of these tasks could repeat a fencing token";
+        after_change(writeln!(io::stderr(), "warning: the index could not be raised to {token}, {risk}"))?;
     }
     applied
 }

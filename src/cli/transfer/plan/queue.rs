@@ -73,6 +73,13 @@ impl ImportPlan {
             _ => {}
         }
 
+        if let Some(id) = missing_task(part(TASKS_NAME)?, part(TICKETS_NAME)?) {
+            let id = terminal::name(id);
+            return Err(format!(
+                "the queue {shown} has a ticket for the task {id}, but not its content; the file may be cut off, so export it again"
+            ));
+        }
+
         let first_step = self.steps.len();
         self.replace_queue(key, stored, part(TASKS_NAME)?, part(TICKETS_NAME)?)?;
         self.steps.iter_mut().skip(first_step + 1).for_each(|step| step.continues_queue = true);
@@ -158,6 +165,15 @@ impl ImportPlan {
         }
         self.steps.last_mut().expect("a step was just added").role = role;
     }
+}
+
+/// Returns the id in the first of `tickets` whose task is not among `tasks`.
+fn missing_task<'a>(tasks: &Children, tickets: &'a Children) -> Option<&'a str> {
+    let mut ids = tickets.values().filter_map(|ticket| match ticket {
+        Document::Value(text) => Some(Ticket::parse(str::from_utf8(text).ok()?).id),
+        Document::Directory(_) => None,
+    });
+    ids.find(|id| !tasks.contains_key(*id))
 }
 
 /// Returns the children of a queue's `part`, without the marks that declare the secrets of its tasks.
