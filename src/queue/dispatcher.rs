@@ -55,7 +55,7 @@ pub(super) struct Dispatcher {
     /// A handle that does not keep the store open.
     store: Store,
     pub(super) layout: Layout,
-    /// `HOST:PID`, which tells operators who runs a task.
+    /// Tells operators who runs a task.
     pub(super) worker_name: String,
     pub(super) returns: Arc<Returns>,
     calls: AtomicU64,
@@ -125,7 +125,7 @@ impl Dispatcher {
         let dispatcher = Arc::new(Self {
             store: store.downgrade().upgrade_in_background().ok_or(Error::Closed)?,
             layout: layout.clone(),
-            worker_name: format!("{}:{}", host_name().unwrap_or_default(), std::process::id()),
+            worker_name: worker_name(store),
             returns: Arc::default(),
             calls: AtomicU64::new(0),
             handles: AtomicUsize::new(0),
@@ -328,6 +328,17 @@ impl Dispatcher {
             self.returns.send(&self.store, undone, SubmitMode::Delayed);
             wake_all(woken);
         }
+    }
+}
+
+fn worker_name(store: &Store) -> String {
+    let pid = std::process::id().to_string();
+    let process = format!("{}:{pid}", host_name().unwrap_or_default());
+
+    // The default name of a mirror only repeats the process id.
+    match store.engine().config().name.as_ref().filter(|name| !name.ends_with(&pid)) {
+        Some(name) => format!("{name}@{process}"),
+        None => process,
     }
 }
 

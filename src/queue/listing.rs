@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use foldhash::HashSet;
+
 use super::Queue;
 use super::layout::{QueueView, StoredTask};
 use crate::base::model::ids::Timestamp;
@@ -23,7 +25,8 @@ pub struct Counts {
     pub running: usize,
     /// Tasks that are set aside.
     pub failed: usize,
-    /// How long the oldest ready task has been ready. It keeps growing if the workers do not keep up.
+    /// How long the oldest ready task has been ready, apart from those that wait for their group. It keeps growing if the
+    /// workers do not keep up.
     pub oldest_ready_age: Option<Duration>,
 }
 
@@ -39,7 +42,7 @@ pub enum TaskState {
     },
     /// A worker holds it.
     Running {
-        /// The worker's process, as `HOST:PID`.
+        /// The worker's process, as `HOST:PID`, or as `NAME@HOST:PID` if its store has [a name](crate::Store::name).
         worker: String,
     },
     /// It is set aside until somebody retries or cancels it.
@@ -118,11 +121,15 @@ impl Listing {
 
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
+        let mut groups = HashSet::default();
         for StoredTask { ticket, holder, .. } in self.view.tasks_from(0) {
+            let has_failed = matches!(ticket.status, Status::Failed(_));
+            let is_blocked = !has_failed && ticket.group.is_some_and(|group| !groups.insert(group));
             match ticket.status {
                 _ if holder.is_some() => counts.running += 1,
                 Status::Failed(_) => counts.failed += 1,
                 _ if ticket.is_delayed(self.now) => counts.delayed += 1,
+                _ if is_blocked => counts.ready += 1,
                 Status::Waiting | Status::Claimed(_) => {
                     counts.ready += 1;
                     counts.oldest_ready_age =

@@ -61,6 +61,7 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::TTL_DEFAULT;
 use crate::store::{IntoValue, Store, parse};
+use crate::typed::convert::names;
 use crate::typed::table::Table;
 use dispatcher::Dispatcher;
 use layout::{Layout, QueueView, StoredTask};
@@ -207,8 +208,13 @@ impl<T> Queue<T> {
     }
 
     fn decode(&self, queue: &QueueView, task: &StoredTask<'_>) -> Result<T, Error> {
-        let is_removed =
-            || Error::Unreadable { key: task.file.key().clone(), reason: "its task was removed".to_owned() };
+        let is_removed = || Error::Unreadable {
+            key: task.file.key().clone(),
+            reason: format!(
+                "the content of the task {:?} was removed: cancel that task",
+                names::decode(task.ticket.id)
+            ),
+        };
         self.tasks.decode(queue.entry(task.ticket.id).ok_or_else(is_removed)?)
     }
 }

@@ -115,8 +115,12 @@ fn cancel_and_retry_change_tasks_or_say_why_not() {
         (&["cancel", "/app", "ready"], 4, "/app is not a queue"),
         (&["list", "/app/nail"], 4, "/app/nail is not a queue"),
         (&["list", "/app", "--state", "failed"], 4, "/app is not a queue"),
-        (&["retry", "/app/mail"], 1, "give either the id of a task, or --failed"),
-        (&["retry", "/app/mail", "delayed", "--failed"], 1, "give either the id of a task, or --failed"),
+        (&["retry", "/app/mail"], 1, "give the directory of the queue, and either the id"),
+        (
+            &["retry", "/app/mail", "delayed", "--failed"],
+            1,
+            "give the directory of the queue, and either the id",
+        ),
     ] {
         let outcome = on(&server, &[&["queue"], words].concat());
         assert!(

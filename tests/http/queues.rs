@@ -240,7 +240,7 @@ fn a_refused_request_changes_nothing() {
         assert_eq!((actual, &body["errorCode"]), (status, &json!(code)), "{request}: {body}");
     }
     assert_eq!(server.call("DELETE tasks/mail?cancel=ready").0, 405);
-    server.good("GET tasks/mail?cancel=ready");
+    assert_eq!(server.call("GET tasks/mail?cancel=ready").0, 400);
     assert_eq!(server.store.index(), before);
 }
 

@@ -27,7 +27,9 @@ pub(crate) fn run(context: &CommandContext, command: &QueueCommand) -> Result<()
         QueueCommand::Retry { dir, id: None, failed: true } => {
             change(context, &parse_dir(dir)?, TaskChange::RetryFailed)
         }
-        QueueCommand::Retry { .. } => Err(CommandFailure::plain("give either the id of a task, or --failed")),
+        QueueCommand::Retry { .. } => Err(CommandFailure::plain(
+            "give the directory of the queue, and either the id of a task, or --failed",
+        )),
     }
 }
 

@@ -218,6 +218,7 @@ fn a_group_runs_one_task_at_a_time_and_in_order() {
     assert!([first.task(), other.task()] == [&1, &5] && has_no_free_task(&queue));
 
     store.transact(|txn| txn.retry(&first, HOUR)).wait().unwrap();
+    assert_eq!((counts(&queue), queue.counts().unwrap().oldest_ready_age), ([3, 1, 1, 0], None));
     assert!(has_no_free_task(&queue) && queue.retry("1").wait().unwrap());
     let first = claim(&queue);
     store.transact(|txn| txn.fail(&first, "é".repeat(600))).wait().unwrap();
@@ -257,6 +258,21 @@ fn a_listing_has_each_state_and_goes_on_after_an_unreadable_task() {
     assert!(reason == "no such address" && worker.ends_with(&format!(":{}", std::process::id())));
     assert_eq!(*delayed, Some((TaskState::Delayed { until }, 0)));
     assert_eq!((counts(&queue), queue.len()), ([1, 1, 1, 1], 3));
+}
+
+#[test]
+fn a_cancel_can_be_undone_after_the_drained_queue_has_cleaned_up() {
+    let store = any_store();
+    let queue = store.queue::<u32>("/q").unwrap();
+    (1..=2).for_each(|task| drop(queue.task(&task).id(task.to_string()).push().wait().unwrap()));
+    assert!(queue.cancel("2").wait().unwrap());
+    let cancel = store.edits("/q").wait().unwrap().pop().unwrap();
+    finish(&store, &claim(&queue)).unwrap();
+    drop(queue);
+    wait_until("the directory is removed", || store.get("/q/tasks").is_err());
+
+    store.undo(&cancel).wait().unwrap();
+    assert_eq!(*claim(&store.queue::<u32>("/q").unwrap()).task(), 2);
 }
 
 #[test]

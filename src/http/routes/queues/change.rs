@@ -80,7 +80,9 @@ impl TaskAction {
             (1, Some(task), _) => id(task).map(Self::Cancel),
             (1, _, Some(task)) => id(task).map(Self::Retry),
             (1, ..) if parameters.flag("retry_failed")? => Ok(Self::RetryFailed),
-            _ => Err(invalid("give exactly one of cancel=ID, retry=ID and retry_failed=true")),
+            _ => Err(invalid(
+                "give exactly one of cancel=ID, retry=ID and retry_failed=true in the query string",
+            )),
         }
     }
 

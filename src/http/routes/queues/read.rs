@@ -71,6 +71,11 @@ pub(super) async fn tasks(context: &ApiContext, parts: &Parts, path: &[u8]) -> R
     let parameters = parameters(parts)?;
     let parameters = ParameterReader(&parameters);
     let limit = limit(&parameters)?;
+    // A forgotten `-X POST` must not look like a success.
+    if !parameters.0.names().all(|name| matches!(name, b"state" | b"from" | b"limit" | b"reveal")) {
+        let cause = "a listing takes only state, from, limit and reveal; use POST to cancel or retry";
+        return Err(ApiError::without_index(209, cause));
+    }
     let first = parameters.number("from", 209)?.unwrap_or(0);
     let reveal = parameters.flag("reveal")?;
     let wanted = parameters.0.first("state").map(parse_state).transpose()?;
