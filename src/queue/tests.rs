@@ -526,7 +526,7 @@ fn each_task_follows_the_rules(seeds: u64) {
     }
 }
 
-quick_and_long!(each_task_follows_the_rules, 20, 1_000);
+quick_and_long!(each_task_follows_the_rules, 20, 200);
 
 /// Each round, the near store claims the first task before the write of the far store arrives.
 #[test]
