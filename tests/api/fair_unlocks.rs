@@ -60,11 +60,16 @@ fn the_next_write_does_not_overtake_a_waiting_backup() {
                 sender.send(fs::canonicalize("/proc/thread-self").unwrap()).unwrap();
                 store.backup(io::sink()).unwrap()
             });
-            // The thread can also sleep briefly for another reason, such as a lock of the allocator.
-            let stat = task.recv().unwrap().join("stat");
-            let mut sleeps = 0;
+            // On a busy machine, the thread takes short naps before it queues for the lock. So it has to stay in one sleep.
+            let status = task.recv().unwrap().join("status");
+            let (mut last_switches, mut sleeps) = (String::new(), 0);
             wait_until("the backup waits for the lock", || {
-                sleeps = if fs::read_to_string(&stat).unwrap().contains(") S ") { sleeps + 1 } else { 0 };
+                let status = fs::read_to_string(&status).unwrap();
+                let switches =
+                    status.lines().filter(|line| line.contains("ctxt_switches")).collect::<String>();
+                let is_same_sleep = status.contains("State:\tS") && switches == last_switches;
+                last_switches = switches;
+                sleeps = if is_same_sleep { sleeps + 1 } else { 0 };
                 sleeps == 5
             });
 
