@@ -17,6 +17,8 @@ accepted_failures=(
     locks::queue::many_stalled_workers_delay_a_task_no_longer_than_two
     locks::queue::closing_the_store_ends_a_waiting_claim_and_keeps_a_claimed_task
     locks::queue::workers_on_members_and_a_mirror_share_the_tasks
+    # A slow closure no longer makes other writers wait.
+    closing::a_healthy_mirror_or_member_waits_for_a_slow_guarded_write
     # Settings keep their store open.
     settings::layers::subscriptions::a_closed_store_is_a_problem
     settings::live::a_store_can_be_opened_again_while_a_check_still_runs
@@ -76,7 +78,7 @@ create_released_package() {
 apply_upgrade_steps() {
     local tests=$1 tree=spinney::internals::tree
     sed -i 's/\.keep_open()//' "$tests"/api/settings/layers/{enums,given_variables,subscriptions}.rs
-    sed -i -E '/update\./s/Error::Busy/Error::Contended/' "$tests"/api/{settings/live/contention,tables/calls}.rs
+    sed -i -E '/update\./s/Error::Busy/Error::Contended/' "$tests"/api/tables/calls.rs
 
     # The models build commands of the log, which are no public API. These commands state nothing, as in a log of 0.11.
     sed -i -E "/^fn /!s/\b(PutCommand|CreateInOrder) \{/& facts: $tree::Facts::UNRECORDED,/
@@ -85,6 +87,10 @@ apply_upgrade_steps() {
         "$tests"/api/{locks/model/store,tree_scripts,v3/model/steps,v3/rules}.rs "$tests/support/model/steps.rs"
     sed -i 's/PutMode::KeepLease =>/PutMode::KeepLease | PutMode::Replace =>/' "$tests/support/model/mod.rs"
     sed -i 's/TreeError::TooDeep {/TreeError::HasValue { .. } => unreachable!(), &/' "$tests"/{api/tree_scripts,support/model/comparison}.rs
+
+    # A slow closure no longer makes other writers wait, and these tests block one on purpose. The few others are among today's.
+    sed -i '/^mod contention;/d' "$tests/api/settings/live/mod.rs"
+    sed -i 's/Expect::Unchanged { .. } =>/Expect::Unchanged { .. } | Expect::Content(_) =>/' "$tests/support/model/mod.rs"
 
     # The model of the history reads the edit log, which is no public API, and has other calls now.
     sed -i '/^mod model;/d' "$tests/api/history/mod.rs"

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::lost_writes::LostWrites;
+use super::pipeline::LinkEnd;
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
 use crate::base::node::Node;
@@ -92,11 +93,13 @@ pub(super) struct WriteReservations {
     _growth: Reservation,
     /// Set for a write that the application has submitted.
     lost_writes: Option<Arc<LostWrites>>,
+    /// Set for a write to a contended key.
+    link: Option<LinkEnd>,
 }
 
 impl WriteReservations {
-    pub(super) fn new(queued: Reservation, growth: Reservation) -> Self {
-        Self { _queued: queued, _growth: growth, lost_writes: None }
+    pub(super) fn new(queued: Reservation, growth: Reservation, link: Option<LinkEnd>) -> Self {
+        Self { _queued: queued, _growth: growth, lost_writes: None, link }
     }
 
     /// Makes [`WriteReservations::note_failure`] report to `lost_writes`.
@@ -107,6 +110,9 @@ impl WriteReservations {
     pub(super) fn note_failure(&self, error: &Error) {
         if let Some(lost_writes) = &self.lost_writes {
             lost_writes.note(error);
+        }
+        if let Some(link) = &self.link {
+            link.note_failure(error);
         }
     }
 }

@@ -17,12 +17,14 @@
 //! write does and when a snapshot is taken. The engine feeds it inputs, executes its outputs, and sends each
 //! caller a [`result`]. [`offline`] works on directories and backups that no engine has open.
 //!
+//! The [`pipeline`] lets the read-modify-writes of a contended key share their fsyncs.
+//!
 //! If the queue or the tree is full, [`admission`] refuses a write before it is queued. If the disk or the
 //! log is full, the replica refuses it (`src/state/replica/admission.rs`).
 //!
 //! All kinds of engine can have three more threads, which start when they are first needed. `spinney-callback`
 //! runs the callbacks of [`Pending::on_done`], `spinney-guard` runs the queued writes that [`guards`] have to
-//! validate and the read-modify-writes that need the [`write_barrier`], and `spinney-timer` runs the [`timers`].
+//! validate, and `spinney-timer` runs the [`timers`].
 
 mod admission;
 mod clock;
@@ -36,13 +38,13 @@ mod lost_writes;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;
+mod pipeline;
 mod result;
 mod shared;
 mod standalone;
 mod stats;
 mod sync_primitives;
 mod timers;
-mod write_barrier;
 mod write_scope;
 
 #[cfg(feature = "testing")]
@@ -70,6 +72,7 @@ pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_bac
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::timeline::RESTORE_INDEX_JUMP;
 pub use offline::timeline::{NewTimeline, backup_of};
+pub(crate) use pipeline::{Commit, HOLD_MAX, Prediction, Turn, wake_all};
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};

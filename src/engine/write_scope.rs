@@ -1,4 +1,4 @@
-//! Which directories a write can change. Guards and the write barrier choose their writes by these functions.
+//! Which directories a write can change. Guards and the pipeline choose their writes by these functions.
 
 use crate::base::model::key::Key;
 use crate::base::node::Node;

@@ -51,7 +51,8 @@ impl fmt::Display for Error {
             Self::Remote { message, .. } => f.write_str(message),
             Self::Busy => f.write_str("too many writes are waiting: try again later"),
             Self::Contended => f.write_str(
-                "other writers kept changing the same keys, so every attempt conflicted: try again later",
+                "other writers kept changing the same keys, so every attempt conflicted: try again later, \
+                 and keep the closure of a transaction or an update under a millisecond",
             ),
             Self::NotReady { why } => write!(f, "the store is not ready: {why}"),
             Self::NoSpace { what } => write!(f, "no space: {what}"),

@@ -26,8 +26,7 @@ use crate::store::{IntoValue, Store, Waiter};
 /// keeps the store open.
 ///
 /// Neither a full tree, nor a [guard](Store::guard), nor a problem with another lease prevents a renewal. But a
-/// renewal needs a quorum and disk space. It also waits while one of the lease's own puts waits for a contended
-/// `Live::update`, and while a mirror has 1,000 requests or 4 MiB in flight.
+/// renewal needs a quorum and disk space. It also waits while a mirror has 1,000 requests or 4 MiB in flight.
 ///
 /// ```
 /// use std::time::Duration;

@@ -5,13 +5,12 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::engine::SubmitMode;
+use crate::engine::{SubmitMode, wake_all};
 use crate::state::tree::{Command, Transaction};
 use crate::store::Store;
 
@@ -63,12 +62,5 @@ impl Returns {
             Poll::Pending
         })
         .await;
-    }
-}
-
-/// A waker runs the application's code. If it panics, the other calls still have to be woken.
-pub(super) fn wake_all(wakers: Vec<Waker>) {
-    for waker in wakers {
-        _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
     }
 }

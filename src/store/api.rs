@@ -555,7 +555,7 @@ impl Store {
     /// being acquired, its key can remain until it expires.
     ///
     /// If several threads close the store at once, each returns when the store is closed. The exception is a guard's
-    /// check, or the edit of a contended update, behind which submitted writes are queued. There, `close` only
+    /// check, behind which submitted writes are queued. There, `close` only
     /// refuses further writes, and the store closes in the background once the queue is empty. Updates and the
     /// write that is being checked may then fail with [`Error::Closed`].
     ///

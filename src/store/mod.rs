@@ -18,6 +18,7 @@
 //! | calls for the HTTP server | `http_support.rs`, `v3.rs` |
 
 mod api;
+pub(crate) mod attempt;
 pub mod backup;
 mod builder;
 #[cfg(feature = "cluster")]

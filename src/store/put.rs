@@ -179,9 +179,10 @@ impl<'a> Put<'a> {
 
     /// Submits the write and returns at once, so that one thread can keep hundreds of durable writes in
     /// flight. The writes through one store are applied in the order in which they were submitted, by whichever thread.
-    /// But a write that waits for [a guard](crate::Store::guard) does not hold up writes to keys outside that directory,
-    /// and a write that waits for a contended [`Live::update`](crate::settings::Live::update) does not hold up TTL renewals of
-    /// unrelated keys.
+    /// But a write that waits for [a guard](crate::Store::guard) does not hold up writes to keys outside that directory.
+    ///
+    /// If a closure of [`Store::transact`](crate::Store::transact) keeps losing against writes of this key, the call can wait for that
+    /// closure, for up to 5 ms.
     ///
     /// [`Pending::wait`] returns all errors, including [`Error::Busy`] if too many writes are waiting.
     pub fn submit(self) -> Pending<Arc<Change>> {

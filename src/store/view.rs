@@ -80,6 +80,11 @@ impl View {
         }
     }
 
+    /// Replaces the content by a prediction, which only the closure of a read-modify-write may see.
+    pub(crate) fn predicted(self, root: Node, index: Index) -> Self {
+        Self { root, index, ..self }
+    }
+
     pub(super) fn lacking_data(self, lacks_data: bool) -> Self {
         Self { lacks_data, ..self }
     }

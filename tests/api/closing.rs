@@ -135,7 +135,7 @@ fn a_snapshot_returns_when_the_store_shuts_down() {
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 #[ignore = "long"]
 fn a_healthy_mirror_or_member_waits_for_a_slow_guarded_write() {
-    use crate::support::contended_update::BlockedUpdate;
+    use crate::support::blocked_guard::BlockedGuard;
 
     const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -144,14 +144,14 @@ fn a_healthy_mirror_or_member_waits_for_a_slow_guarded_write() {
     let mirror = cluster.mirror_with(|connector| connector.request_timeout(REQUEST_TIMEOUT)).unwrap();
     for store in [mirror.store(), cluster.store(0)] {
         thread::scope(|scope| {
-            let update = BlockedUpdate::start(&cluster.store(0));
+            let blocked = BlockedGuard::start(&cluster.store(0));
             let _guard = store.guard("/app/limits", |_| Ok(())).wait().unwrap();
             let writes = [1, 2, 3].map(|value| store.put("/app/limits").value(value).submit());
             scope.spawn(|| store.close());
 
             // Longer than a store waits for a silent cluster.
             thread::sleep(Duration::from_millis(1_800));
-            update.finish();
+            blocked.finish();
             for write in writes {
                 write.wait().unwrap();
             }

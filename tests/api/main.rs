@@ -8,6 +8,7 @@
 
 mod bench_comparison;
 mod closing;
+mod contention;
 mod errors;
 mod expiry;
 mod fair_unlocks;

@@ -86,6 +86,9 @@ fn commands() {
         }),
         "0301022f6304fb2c010500",
     );
+    let store = spinney::Store::in_memory();
+    let image = spinney::internals::tree::ContentImage::of(&store.set("/c", "x").unwrap().node, 99).unwrap();
+    assert_golden(&check(Expect::Content(image)), "022f63050b0001000000630100000078");
     let checks =
         [Expect::Present, Expect::Absent, Expect::Value(Value::new(*b"x")), Expect::Index(Index::new(7))];
     let transaction = Transaction {

@@ -15,11 +15,11 @@
 #![allow(dead_code, reason = "each test binary uses some of it")]
 
 pub(crate) mod addresses;
+pub(crate) mod blocked_guard;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
 #[cfg(feature = "testing")]
 pub(crate) mod cluster;
-pub(crate) mod contended_update;
 pub(crate) mod directories;
 pub(crate) mod http_client;
 pub(crate) mod jobs;

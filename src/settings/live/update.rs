@@ -1,11 +1,8 @@
 //! [`Live::update`]: edits settings as a Rust value, and writes only what has changed.
 
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::handle::{Live, OpenSettings};
@@ -14,25 +11,19 @@ use super::warnings::without_secret_names;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::engine::{Clock, Deadline, KeyRefusal, SubmitMode};
+use crate::engine::KeyRefusal;
 use crate::error::Error;
 use crate::settings::edit::plan::SettingsEdit;
 use crate::settings::layers::binding::{self, Bindings};
 use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
 use crate::settings::reader::bad_keys::BadKeys;
+use crate::store::attempt::{Attempt, Run};
 use crate::store::{Store, Transaction, View, Waiter};
 use crate::typed::convert::content::{self, Content};
 use crate::typed::convert::de::Deserialized;
 use crate::typed::convert::ser::{self, WriteError};
 use crate::typed::directory;
 use crate::typed::write::DirectoryDiff;
-
-/// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
-/// update blocks the other writers on this member until it is done.
-const OPTIMISTIC_ATTEMPTS_MAX: usize = 10;
-
-/// Slow attempts stop being optimistic after this time, so that most of the request timeout is left.
-const OPTIMISTIC_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of an update that need the type of the settings.
 struct Editor {
@@ -55,13 +46,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// concurrently, `edit` runs again on the new value. A panic in `edit` propagates to the caller, and
     /// nothing is written.
     ///
-    /// Keep `edit` quick. After repeated conflicts, it runs on one of the store's threads. Meanwhile, this store's
-    /// writes to the directory and to guarded directories get no result, and neither do other contended updates. So
-    /// **`edit` must neither make such a call, nor wait for a thread that does.**
-    ///
-    /// Writes keep their order, so writes to other keys wait behind a submitted write to the directory. After half a
-    /// second they are all applied, and `edit` runs again. If writes to the directory keep arriving, the others wait for
-    /// up to 2 s, and finally for up to three times the duration of `edit`, if that is longer.
+    /// Concurrent updates take turns and share their fsyncs, as [transactions](Store::transact) do. Keep `edit` quick: beside a
+    /// writer of the directory that never pauses, it succeeds if it takes up to a millisecond and that writer uses the same store.
     ///
     /// In a cluster, the call needs a leader even if `edit` changes nothing. All its retries share one
     /// [`request_timeout`](crate::Builder::request_timeout), but a running edit is not interrupted.
@@ -100,8 +86,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///     `skip_serializing`;
     ///   - separate an item or an entry of a map from its TTL or an unknown key;
     ///   - delete the key of a lock, lease or registration.
-    /// - [`Error::Contended`] if the update conflicts a thousand times, for example with writers on other members, or
-    ///   if `edit` keeps waiting for a write that it delays.
+    /// - [`Error::Contended`] if the update conflicts a thousand times, or if `edit` is too slow to win against another writer.
     /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///
     /// ```
@@ -132,70 +117,31 @@ impl OpenSettings {
     fn update(self, editor: Editor) -> Waiter<Index> {
         Waiter::new(async move {
             let (shared, store) = self.parts();
-            let deadline = store.engine().deadline();
-            // Catch up with all writes that completed before this call. Otherwise, the edit could run on a
-            // stale value and wrongly find nothing to change.
-            store.latest().await?;
-
-            let began = Clock::instant();
-            for _ in 0..OPTIMISTIC_ATTEMPTS_MAX {
-                if store.engine().has_passed(deadline) || Clock::since(began) > OPTIMISTIC_TIME_MAX {
-                    break;
-                }
-                let view = store.view();
-                let Some(transaction) = shared.edited(store, &view, &editor)? else {
-                    return Ok(shared.catch_up(store, &view));
+            let mut next = Some(Attempt::first(store.clone()).await?);
+            while let Some(mut attempt) = next {
+                let run = attempt.run(|store, view| {
+                    let command =
+                        shared.edited(store, &view, &editor)?.map(Transaction::into_command).transpose()?;
+                    // A write would have to copy the nodes that a view still shares.
+                    Ok::<_, Error>((command.is_none().then_some(view), command))
+                });
+                next = match run {
+                    Run::Write(command, _) => attempt.commit(command).await?,
+                    Run::Done(view) => {
+                        drop(attempt);
+                        return Ok(
+                            shared.catch_up(store, &view?.expect("an edit without a write returns its view"))
+                        );
+                    }
+                    Run::Unconfirmed => attempt.run_again().await?,
                 };
-                match store
-                    .engine()
-                    .submit_with(transaction.into_command()?, deadline, SubmitMode::Awaited)
-                    .await
-                {
-                    Ok(()) => return Ok(shared.apply_newest(store)),
-                    Err(Error::CompareFailed { .. }) => {}
-                    Err(error) => return Err(error),
-                }
             }
-
-            shared.update_exclusively(store, editor, deadline).await?;
             Ok(shared.apply_newest(store))
         })
     }
 }
 
 impl SharedSettings {
-    /// The fallback for an update that keeps conflicting with other writers. Runs the edit and writes the
-    /// result on the guard thread, while this process's other writes to the settings directory wait. A
-    /// panic in the edit is passed back to the caller.
-    async fn update_exclusively(
-        self: &Arc<Self>,
-        store: &Store,
-        editor: Editor,
-        deadline: Deadline,
-    ) -> Result<(), Error> {
-        let panic = Arc::new(Mutex::new(None));
-        let caller = Arc::downgrade(&panic);
-        let shared = Arc::clone(self);
-        let prepare = move || {
-            // If the caller has stopped waiting, skip the edit.
-            let Some(panic) = caller.upgrade() else { return Ok(None) };
-            let store = shared.store.upgrade().ok_or(Error::Closed)?;
-            let prepare =
-                || shared.edited(&store, &store.view(), &editor)?.map(Transaction::into_command).transpose();
-            catch_unwind(AssertUnwindSafe(prepare)).unwrap_or_else(|payload| {
-                *panic.lock() = Some(payload);
-                Ok(None)
-            })
-        };
-
-        store.engine().submit_prepared::<()>(self.dir.clone(), prepare, deadline).await?;
-        let payload = panic.lock().take();
-        if let Some(payload) = payload {
-            resume_unwind(payload);
-        }
-        Ok(())
-    }
-
     /// Runs the edit on the settings in `view`, and returns the transaction that writes the changes, or
     /// `None` if nothing changes. Fails if the edited value does not pass the application's validation,
     /// cannot be stored so that it reads back the same, would copy a secret from the settings file or the

@@ -73,7 +73,7 @@ impl Transaction {
     fn keeps_task(&self, key: &str, new: Ticket<'_>, root: &Node) -> bool {
         let requires_ticket =
             self.checks.iter().filter(|check| check.key == key).any(|check| match check.expect {
-                Expect::Present | Expect::Value(_) => true,
+                Expect::Present | Expect::Value(_) | Expect::Content(_) => true,
                 Expect::Index(index) => index != Index::default(),
                 Expect::Unchanged { nodes, .. } => nodes > 0,
                 Expect::Absent => false,

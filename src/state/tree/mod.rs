@@ -36,6 +36,7 @@
 
 mod claims;
 mod command;
+mod content;
 mod edit_log;
 mod encoding;
 mod error;
@@ -80,6 +81,7 @@ pub use command::{
     Delete, Expect, Operation, Purpose, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
     VERSION_WITH_BASIC_COMMANDS, VERSION_WITH_FACTS, Value,
 };
+pub use content::ContentImage;
 pub(crate) use edit_log::{EditFormat, is_permanent, possible_queues, removes_directory};
 pub use edit_log::{EditLimits, EditLog, EditSource, ForgottenKeys, LaterChanges, is_edit};
 pub use error::{Mismatch, TreeError};

@@ -96,6 +96,9 @@ impl Tree {
                 found if found == *index => None,
                 found => Some(Mismatch { value: None, index: Some((*index, found)) }),
             },
+            Expect::Content(image) => {
+                (!current.is_some_and(|node| image.matches(node))).then(Mismatch::default)
+            }
             // Every change raises the index. If it is still the same, there is no need to walk through the
             // subtree.
             Expect::Unchanged { since, .. } if *since == self.index => None,

@@ -7,6 +7,7 @@ use super::{
     AttributedTransaction, Check, Command, CreateInOrder, Delete, Expect, Facts, Operation, OperationRef,
     Purpose, PutCommand, PutMode, Transaction, Value,
 };
+use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::node::ticket::Ticket;
@@ -108,6 +109,10 @@ impl Command {
 
 fn remove_statements(transaction: &mut Transaction, is_dir: impl Fn(&Key) -> Option<bool>) {
     let purpose = std::mem::replace(&mut transaction.purpose, Purpose::Unstated);
+    for check in transaction.checks.iter_mut().filter(|check| matches!(check.expect, Expect::Content(_))) {
+        // This condition never holds, so the writer tries again.
+        check.expect = Expect::Index(Index::new(u64::MAX));
+    }
     for mut operation in std::mem::take(&mut transaction.operations) {
         match &mut operation {
             Operation::Put(put) => {

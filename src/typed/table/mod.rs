@@ -8,7 +8,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | [`transact`], [`turns`] | run a closure until its writes commit, and let rival callers retry one at a time |
+//! | [`transact`] | runs a closure until its writes commit |
 //! | [`transaction`] | collects the reads and writes of one run |
 //! | [`insert`] | sends a write without a condition |
 //! | [`replacement`] | builds the operations that replace an entry |
@@ -41,7 +41,6 @@ pub(crate) mod secret_marks;
 pub(crate) mod single_value;
 mod transact;
 mod transaction;
-mod turns;
 mod unknown;
 
 use std::ops::RangeBounds;
@@ -71,9 +70,6 @@ pub use edit_result::EditResult;
 pub use iter::TableIter;
 pub use transact::Transact;
 pub use transaction::TableTransaction;
-
-/// A standalone store has no request timeout, so this limit ends a call that always loses against other writers.
-const ATTEMPTS_MAX: usize = 1_000;
 
 /// A directory that behaves as a replicated `BTreeMap<String, T>`, from [`Store::table`] or [`Store::table_with`].
 ///

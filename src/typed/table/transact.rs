@@ -1,32 +1,16 @@
 //! [`Store::transact`]: runs a closure on tables until its writes commit.
 //!
-//! ```text
-//!   linearizable read ─► run the closure ─► commit ─► result
-//!                             ▲               │ a conflict, or rivals are queued
-//!                             └─ wait for a turn ◄─┘
-//! ```
-//! Only the step that calls the closure is generic, which keeps the builds of applications small.
+//! `store/attempt.rs` has the steps. Only the step that calls the closure is generic, which keeps the builds of applications small.
 
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use super::current_run;
-use super::turns::{Turn, Turns};
-use super::{ATTEMPTS_MAX, TableTransaction};
-use crate::base::model::key::Key;
-use crate::engine::Clock;
-use crate::engine::{Deadline, SubmitMode};
+use super::{TableTransaction, current_run};
 use crate::error::Error;
-use crate::state::tree::{Command, OperationRef};
+use crate::store::attempt::{Attempt, Run};
 use crate::store::{Store, Waiter, block_for, block_on};
-
-/// This fraction of the request timeout is kept for the commit.
-const COMMIT_SHARE_DIVISOR: u32 = 4;
-
-/// After this many conflicts, a caller that only reads the contended key takes ever fewer turns.
-const TURNS_BEFORE_BACKOFF: usize = 2;
 
 /// # Change several entries together
 impl Store {
@@ -37,8 +21,11 @@ impl Store {
     /// again if another writer changes what it has read, so it should have no side effects. A read such as `table.get` inside
     /// `body` takes part, too, unless `body` has written that entry. A write such as `table.insert` fails there.
     ///
-    /// The callers of one store that conflict take turns, so a burst on one entry takes linear time. All runs share one
-    /// request timeout, which can run out in a long queue, or if a writer on another store never pauses.
+    /// The callers of one store that conflict take turns. Each runs on the result of the earlier ones, without waiting for their
+    /// commits, so they share an fsync. A result or an error of `body` is returned only once all that it has read is committed.
+    ///
+    /// Keep `body` quick. Beside a writer of its keys that never pauses, it succeeds if it takes up to a millisecond and that
+    /// writer uses the same store. In a cluster, all runs share one request timeout.
     ///
     /// The writes get their place in the order of the store's writes only after `body` has run. So wait for the result
     /// of one write before you start another that must follow it, if either is a transaction.
@@ -68,7 +55,8 @@ impl Store {
         F: FnMut(&mut TableTransaction) -> Result<R, E>,
         E: From<Error>,
     {
-        Transact { body, result: None, step: Attempt::first(self) }
+        let first = current_run::refuse_write(self).map(|()| Attempt::first(self.clone()));
+        Transact { body, result: None, step: Waiter::new(async move { first?.await.map(Some) }) }
     }
 }
 
@@ -81,7 +69,8 @@ pub struct Transact<R, F> {
     body: F,
     /// The result of the run whose writes are being committed.
     result: Option<R>,
-    step: Waiter<NextStep>,
+    /// It completes with the attempt if the closure has to run, and with `None` once its writes are committed.
+    step: Waiter<Option<Attempt>>,
 }
 
 impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Transact<R, F> {
@@ -94,7 +83,7 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Transac
     /// - [`Error::TooLarge`] if the writes and the keys that were read together exceed
     ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes). A transaction that only reads has no limit.
     /// - [`Error::Refused`] from a [guard](Store::guard).
-    /// - [`Error::Contended`] if the transaction conflicts a thousand times.
+    /// - [`Error::Contended`] if the transaction conflicts a thousand times, or if `body` is too slow to win against another writer.
     pub fn wait(mut self) -> Result<R, E> {
         block_on(|context| Pin::new(&mut self).poll(context))
     }
@@ -119,12 +108,20 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Future 
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // The attempt is a local variable, so its turn also ends if the closure fails or panics.
-        while let NextStep::Run(attempt) = ready!(Pin::new(&mut self.step).poll(context))? {
-            let mut transaction = TableTransaction::new(&attempt.store);
-            let result = transaction.run(&mut self.body)?;
-            let Some(command) = transaction.into_command()? else { return Poll::Ready(Ok(result)) };
-            self.step = attempt.commit(command);
-            self.result = Some(result);
+        while let Some(mut attempt) = ready!(Pin::new(&mut self.step).poll(context))? {
+            let run = attempt.run(|store, view| {
+                let mut transaction = TableTransaction::new(store, view);
+                let result = transaction.run(&mut self.body)?;
+                Ok((result, transaction.into_command()?))
+            });
+            self.step = match run {
+                Run::Write(command, result) => {
+                    self.result = Some(result);
+                    attempt.commit(command)
+                }
+                Run::Done(result) => return Poll::Ready(result),
+                Run::Unconfirmed => attempt.run_again(),
+            };
         }
         Poll::Ready(Ok(self.result.take().expect("a commit follows a run")))
     }
@@ -134,103 +131,4 @@ impl<R, F> fmt::Debug for Transact<R, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Transact").finish_non_exhaustive()
     }
-}
-
-enum NextStep {
-    Run(Attempt),
-    /// The writes of the last run are committed.
-    Return,
-}
-
-/// What a call carries from one run of its closure to the next.
-struct Attempt {
-    store: Store,
-    deadline: Deadline,
-    /// A caller that is still queued then gives up, because its commit would probably end with an unknown outcome.
-    queue_deadline: Deadline,
-    conflicts: usize,
-    turn: Option<Turn>,
-}
-
-impl Attempt {
-    fn first(store: &Store) -> Waiter<NextStep> {
-        let store = store.clone();
-        let allowed = current_run::refuse_write(&store);
-        Waiter::new(async move {
-            allowed?;
-            let deadline = store.engine().deadline();
-            let queue_deadline =
-                deadline.map(|deadline| deadline - Clock::until(deadline) / COMMIT_SHARE_DIVISOR);
-            // On stale values, the closure could wrongly fail, panic, or find nothing to change.
-            if let Some(read) = store.engine().start_linearizable_read::<()>() {
-                read.await?;
-            }
-            Ok(NextStep::Run(Self { store, deadline, queue_deadline, conflicts: 0, turn: None }))
-        })
-    }
-
-    fn commit(mut self, command: Command) -> Waiter<NextStep> {
-        Waiter::new(async move {
-            if self.turn.is_none()
-                && let Some(key) =
-                    Turns::find_contended(&self.store, command.operations().map(OperationRef::key))
-            {
-                drop(command);
-                return self.wait_for_turn(key).await;
-            }
-
-            let keeps_turn =
-                self.turn.as_ref().is_some_and(|turn| needs_turn(&command, turn.key(), self.conflicts));
-            let written = (self.conflicts >= TURNS_BEFORE_BACKOFF)
-                .then(|| Vec::from_iter(command.operations().map(|operation| operation.key().clone())));
-            // A turn that is passed on must not last for an fsync, so the write is then only queued.
-            let mode =
-                if self.turn.is_some() && !keeps_turn { SubmitMode::Delayed } else { SubmitMode::Awaited };
-            let pending = self.store.engine().submit_with::<()>(command, self.deadline, mode);
-            if !keeps_turn {
-                self.turn = None;
-            }
-
-            match pending.await {
-                Err(Error::CompareFailed { key, .. }) => {
-                    self.conflicts += 1;
-                    if self.conflicts == ATTEMPTS_MAX {
-                        return Err(Error::Contended);
-                    }
-                    // Inserts and expiries ignore turns. A reader that loses against them would hold up the updates in vain.
-                    let has_only_read =
-                        written.is_some_and(|written| !written.iter().any(|own| key.is_within(own)));
-                    if has_only_read && !self.conflicts.is_power_of_two() {
-                        self.turn = None;
-                        self.store.engine().check_deadline(self.queue_deadline)?;
-                        return Ok(NextStep::Run(self));
-                    }
-                    self.wait_for_turn(key).await
-                }
-                result => result.map(|()| NextStep::Return),
-            }
-        })
-    }
-
-    /// Queues for `key`, unless the call has a turn already. A call never has two, so there is no deadlock.
-    async fn wait_for_turn(mut self, key: Key) -> Result<NextStep, Error> {
-        let turn = match &mut self.turn {
-            Some(turn) => turn,
-            None => self.turn.insert(Turn::new(&self.store, key)?),
-        };
-        turn.wait(self.store.engine(), self.queue_deadline).await?;
-        Ok(NextStep::Run(self))
-    }
-}
-
-/// Whether a caller has to keep its turn for `key` until `command` is applied.
-///
-/// A turn that is kept lasts for an fsync, so only callers that would conflict with each other keep it. Other callers
-/// can share an fsync: those that only read the entry `key`, and those that write their own entries in the table `key`.
-fn needs_turn(command: &Command, key: &Key, conflicts: usize) -> bool {
-    let depends_on_key = command.checks().iter().any(|check| key.is_within(&check.key));
-    let changes_key = command.operations().any(|operation| operation.key().is_nested_with(key));
-    // A reader that has lost twice could otherwise lose against the writers for ever.
-    let may_starve = conflicts > 1;
-    depends_on_key && (changes_key || may_starve)
 }

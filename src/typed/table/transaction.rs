@@ -66,8 +66,7 @@ struct NewEntry<'a> {
 }
 
 impl TableTransaction {
-    pub(super) fn new(store: &Store) -> Self {
-        let view = store.view();
+    pub(super) fn new(store: &Store, view: View) -> Self {
         let root = view.root().clone();
         Self {
             store: store.clone(),
@@ -89,7 +88,7 @@ impl TableTransaction {
         writes: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) -> Result<Command, Error> {
         current_run::refuse_write(store)?;
-        let mut transaction = Self::new(store);
+        let mut transaction = Self::new(store, store.view());
         writes(&mut transaction)?;
         Ok(transaction.into_command()?.expect("the caller writes"))
     }

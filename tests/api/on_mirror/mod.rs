@@ -84,6 +84,7 @@ fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
         "settings::",
         "locks::",
         "queue::",
+        "contention::",
         "subscriptions::entries::",
     ]);
     // These modules open no mirror, or open their own.

@@ -10,7 +10,6 @@ use spinney::testing::Cluster;
 
 use super::requests::{etcd_error, key, merged, pair};
 use crate::harness::{self, call_as};
-use crate::support::contended_update::BlockedUpdate;
 use crate::support::v3_client::{Client, Error, Stream, b64, items, number};
 use crate::support::{make_leader, wait_until, with_quick_sizes};
 
@@ -269,29 +268,4 @@ fn a_member_without_a_leader_ends_only_the_calls_that_require_one() {
     for mut stream in ordinary_watches {
         assert_eq!(stream.next().unwrap().unwrap()["events"][0]["kv"]["key"], b64("a"));
     }
-}
-
-#[test]
-fn a_contended_update_delays_only_the_clients_of_its_directory() {
-    let patient = |builder| with_quick_sizes(builder).request_timeout(Duration::from_secs(600));
-    let cluster = Cluster::start_with(3, patient).unwrap();
-    let store = cluster.store(0);
-    wait_until("v3 is enabled", || store.enable_v3().is_ok());
-    let (server, _) = harness::serve(&store);
-    let address = server.addresses()[0];
-    let put = move |key| retry(|| Client::grpc(address).call("kv/put", pair(key, "1")));
-
-    let update = BlockedUpdate::start(&store);
-    let local = store.put("/app/local").value(1).submit();
-    let rival = thread::spawn(move || put("/app/remote"));
-    put("/other");
-    assert!(store.get("/app/local").is_err() && store.get("/app/remote").is_err());
-
-    // This write has to follow the local rival, so both rivals are applied.
-    store.set("/next", 1).unwrap();
-    wait_until("the client's write is applied", || store.get("/app/remote").is_ok());
-    assert!(!local.is_done() && !rival.is_finished());
-    update.finish();
-    local.wait().unwrap();
-    rival.join().unwrap();
 }

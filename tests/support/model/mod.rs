@@ -262,7 +262,7 @@ impl Model {
                 let holds = wanted.get() == index;
                 (holds, format!("[{wanted} != {index}]").into_bytes())
             }
-            Expect::Unchanged { .. } => {
+            Expect::Unchanged { .. } | Expect::Content(_) => {
                 unreachable!("`steps` makes no such check: see `tests/api/settings/`")
             }
         };

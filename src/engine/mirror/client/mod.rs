@@ -384,12 +384,16 @@ impl MirrorEngine {
         // The session rewrites commands for a member of 0.11, too, but cannot see what a put has to replace.
         let replaces =
             command.operations().any(|operation| operation.is_recursive() && !operation.is_delete());
-        let command = if replaces && self.inner.lock().session.has_member_without_facts() {
+        let command = if replaces && self.has_member_without_facts() {
             command.without_statements(|key| self.shared.state.tree().get(key).ok().map(Node::is_dir))
         } else {
             command
         };
         self.queue(MirrorCall::Write(command), reservations, deadline)
+    }
+
+    pub(in crate::engine) fn has_member_without_facts(&self) -> bool {
+        self.inner.lock().session.has_member_without_facts()
     }
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the

@@ -1,8 +1,8 @@
 //! Settings that follow the store: bad edits, records of the members, and a new start.
 
-mod contention;
 mod edits;
 mod read_back;
+mod refused_reports;
 mod restarts;
 mod updates;
 

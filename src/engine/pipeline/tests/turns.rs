@@ -6,8 +6,8 @@ use std::task::{Wake, Waker};
 
 use crate::base::model::key::Key;
 use crate::base::model::random::Random;
+use crate::engine::pipeline::turns::{STALL_TICKS, Ticket, TurnQueues};
 use crate::test_sizes::{quick_and_long, seeds};
-use crate::typed::table::turns::queues::{STALL_TICKS, Ticket, TurnQueues};
 
 struct IsWoken(AtomicBool);
 
@@ -76,7 +76,7 @@ fn turns_are_fair_and_stalled_callers_cost_one_wait_together(count: u64) {
                     !stalled.is_empty() && ticks <= STALL_TICKS + 1,
                     "seed {seed}: a caller waits too long"
                 );
-                assert!(world.queues.has_waiting_callers(), "seed {seed}: the timer has stopped");
+                assert!(world.queues.has_queue(&world.key), "seed {seed}: the timer has stopped");
                 world.queues.tick(|_| false).into_iter().for_each(Waker::wake);
             }
             world.poll_woken_callers();

@@ -93,8 +93,8 @@ impl TurnQueues {
         next.waker.take()
     }
 
-    pub(super) fn has_waiting_callers(&self) -> bool {
-        self.by_key.values().any(|queue| queue.callers.len() > 1)
+    pub(super) fn has_queue(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
     }
 
     /// Returns the callers whose deadline `has_passed`, and all callers of the queues that have stalled.

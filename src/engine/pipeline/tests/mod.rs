@@ -1,0 +1,5 @@
+//! Seeded models of the three pure parts of the pipeline.
+
+mod pacer;
+mod prediction;
+mod turns;

@@ -1,0 +1,211 @@
+//! [`Attempt`]: the steps of a read-modify-write, which [`Store::transact`] and `Live::update` share.
+//!
+//! ```text
+//!   linearizable read ─► run the closure ─► commit ─► result
+//!                             ▲               │ a conflict, or other callers wait
+//!                             └─ wait for a turn ◄─┘
+//! ```
+//! The first run reads committed data. A run with a turn reads a prediction: see `engine/pipeline`. Only its commit proves that
+//! the prediction was right. So if it writes nothing, fails or panics, its outcome is discarded, and the closure runs again.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use super::{Store, View, Waiter};
+use crate::base::model::codec;
+use crate::base::model::key::Key;
+use crate::engine::{Clock, Commit, Deadline, HOLD_MAX, Prediction, Turn};
+use crate::error::Error;
+use crate::state::tree::{AttributedTransaction, Command};
+
+const RUNS_MAX: usize = 1_000;
+
+/// A closure that outlasts its hold cannot win against a writer that never pauses. It gives up once it has lost this many such
+/// runs, and they have taken this long together.
+const SLOW_RUNS_MAX: usize = 5;
+const SLOW_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Each write to a contended key is compared with this many keys of a hold at most.
+const HELD_KEYS_MAX: usize = 16;
+
+/// This fraction of the request timeout is kept for the commit.
+const COMMIT_SHARE_DIVISOR: u32 = 4;
+
+/// The encoding of a condition grows by less than this when it gets an image.
+const CONDITION_GROWTH_BYTES: usize = 8;
+
+/// What a call carries from one run of its closure to the next.
+pub(crate) struct Attempt {
+    store: Store,
+    deadline: Deadline,
+    /// A caller that is still queued then gives up, because its commit would probably end with an unknown outcome.
+    queue_deadline: Deadline,
+    runs: usize,
+    turn: Option<Turn>,
+    /// What the last run has read, unless that was committed.
+    prediction: Option<Prediction>,
+    /// Whether the next run has to read committed data, although it has a turn.
+    reads_committed: bool,
+    /// Set once a chain has turned out to be too large for this closure.
+    is_too_large: bool,
+    /// The keys at which the closure has lost although it had the turn.
+    keys_to_hold: Vec<Key>,
+    /// When the last run has begun, if it had a turn.
+    began: Option<Instant>,
+    slow_runs: usize,
+    slow_time: Duration,
+}
+
+/// The outcome of one run.
+pub(crate) enum Run<R, E> {
+    /// Pass the command to [`Attempt::commit`]. The result counts only if that succeeds.
+    Write(Command, R),
+    Done(Result<R, E>),
+    /// It has read a prediction, and has no write that could confirm it. Call [`Attempt::run_again`].
+    Unconfirmed,
+}
+
+impl Attempt {
+    pub(crate) async fn first(store: Store) -> Result<Self, Error> {
+        let deadline = store.engine().deadline();
+        let queue_deadline =
+            deadline.map(|deadline| deadline - Clock::until(deadline) / COMMIT_SHARE_DIVISOR);
+        // On stale values, the closure could wrongly fail, panic, or find nothing to change.
+        if let Some(read) = store.engine().start_linearizable_read::<()>() {
+            read.await?;
+        }
+        Ok(Self {
+            store,
+            deadline,
+            queue_deadline,
+            runs: 0,
+            turn: None,
+            prediction: None,
+            reads_committed: false,
+            is_too_large: false,
+            keys_to_hold: Vec::new(),
+            began: None,
+            slow_runs: 0,
+            slow_time: Duration::ZERO,
+        })
+    }
+
+    /// Runs `closure`, which returns its result, and its writes if it has any.
+    pub(crate) fn run<R, E>(
+        &mut self,
+        closure: impl FnOnce(&Store, View) -> Result<(R, Option<Command>), E>,
+    ) -> Run<R, E> {
+        let view = self.view();
+        let outcome = match self.prediction {
+            None => closure(&self.store, view),
+            Some(_) => match catch_unwind(AssertUnwindSafe(|| closure(&self.store, view))) {
+                Ok(outcome @ Ok((_, Some(_)))) => outcome,
+                _ => return Run::Unconfirmed,
+            },
+        };
+        match outcome {
+            Ok((result, Some(command))) => Run::Write(command, result),
+            outcome => Run::Done(outcome.map(|(result, _)| result)),
+        }
+    }
+
+    fn view(&mut self) -> View {
+        self.runs += 1;
+        self.prediction = None;
+        let Some(turn) = &self.turn else { return self.store.view() };
+        if !self.keys_to_hold.is_empty() {
+            turn.hold(&self.keys_to_hold);
+        }
+        self.began = Some(Clock::instant());
+
+        if !std::mem::take(&mut self.reads_committed) {
+            self.prediction = Some(turn.predict(self.store.engine())).filter(Prediction::is_ahead);
+        }
+        match &self.prediction {
+            Some(prediction) => self.store.view().predicted(prediction.root().clone(), prediction.index()),
+            None => self.store.view(),
+        }
+    }
+
+    /// Commits the writes of the last run. Completes with the attempt if the closure has to run again.
+    pub(crate) fn commit(self, command: Command) -> Waiter<Option<Self>> {
+        Waiter::new(self.send(command))
+    }
+
+    /// Prepares the run after an [unconfirmed](Run::Unconfirmed) one.
+    pub(crate) fn run_again(self) -> Waiter<Option<Self>> {
+        Waiter::new(self.wait_for_commits())
+    }
+
+    async fn send(mut self, mut command: Command) -> Result<Option<Self>, Error> {
+        if let Some(prediction) = self.prediction.take() {
+            let bytes = codec::encoded_len(&command) + command.checks().len() * CONDITION_GROWTH_BYTES;
+            let bytes_left = self.store.engine().config().transaction_bytes.saturating_sub(bytes);
+            let mut write = AttributedTransaction::from(command);
+            if !prediction.restate(&mut write.transaction, bytes_left) {
+                self.is_too_large = true;
+                return self.wait_for_commits().await;
+            }
+            command = write.into();
+        }
+
+        let run_time = self.began.take().map(Clock::since);
+        let key = match self.store.engine().commit(command, self.turn.take(), self.deadline) {
+            Commit::NeedsTurn(key) => key,
+            Commit::Sent(pending) => match pending.await {
+                Err(Error::CompareFailed { key, .. }) => key,
+                result => return result.map(|()| None),
+            },
+        };
+        if let Some(run_time) = run_time {
+            self.note_lost_turn(&key, run_time);
+        }
+        self.check_patience()?;
+
+        let engine = self.store.engine();
+        let turn = Turn::take(engine, key, self.queue_deadline).await;
+        let turn = turn.map_err(|error| {
+            if self.slow_runs > 0 && engine.has_passed(self.queue_deadline) {
+                Error::Contended
+            } else {
+                error
+            }
+        })?;
+        let can_chain = !self.is_too_large
+            && engine.compares_content()
+            && (self.keys_to_hold.is_empty() || !turn.has_opaque_link());
+        self.turn = Some(turn);
+        if can_chain { Ok(Some(self)) } else { self.wait_for_commits().await }
+    }
+
+    /// Waits until the writes in flight have a result, and lets the next run read committed data. The caller keeps its turn, so
+    /// that the chain does not grow meanwhile.
+    async fn wait_for_commits(mut self) -> Result<Option<Self>, Error> {
+        self.check_patience()?;
+        self.prediction = None;
+        if let Some(turn) = &self.turn {
+            if !self.keys_to_hold.is_empty() {
+                turn.hold(&self.keys_to_hold);
+            }
+            turn.drain().await;
+        }
+        self.store.engine().check_deadline(self.queue_deadline)?;
+        self.reads_committed = true;
+        Ok(Some(self))
+    }
+
+    fn note_lost_turn(&mut self, key: &Key, run_time: Duration) {
+        if self.keys_to_hold.len() < HELD_KEYS_MAX && !self.keys_to_hold.contains(key) {
+            self.keys_to_hold.push(key.clone());
+        }
+        if run_time > HOLD_MAX {
+            self.slow_runs += 1;
+            self.slow_time += run_time;
+        }
+    }
+
+    fn check_patience(&self) -> Result<(), Error> {
+        let is_too_slow = self.slow_runs >= SLOW_RUNS_MAX && self.slow_time >= SLOW_TIME_MAX;
+        if self.runs >= RUNS_MAX || is_too_slow { Err(Error::Contended) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,356 @@
+//! Closures of transactions and updates that compete for the same keys. `src/engine/pipeline/tests/` has the models.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Waker};
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use serde::{Deserialize, Serialize};
+use spinney::{Error, Store, Table, TableEvent, TableTransaction};
+
+use crate::any_store;
+use crate::support::{directory, wait_until};
+
+type Numbers = BTreeMap<String, u32>;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Account {
+    cents: i64,
+    notes: Vec<String>,
+}
+
+fn add_one(txn: &mut TableTransaction, table: &Table<u32>) -> Result<u32, Error> {
+    txn.update(table, "hot", |count| *count.insert(count.unwrap_or(0) + 1))
+}
+
+/// Polls `call` until its closure has run `runs` times, and it waits for a write or a turn.
+fn poll_until(call: &mut (impl Future + Unpin), count: &AtomicUsize, runs: usize) {
+    wait_until("the closure has run", || {
+        assert!(Pin::new(&mut *call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        count.load(Ordering::SeqCst) >= runs
+    });
+}
+
+/// A table whose writes wait in a guard until the test decides about them.
+struct Gated {
+    store: Store,
+    table: Table<u32>,
+    verdicts: Sender<Result<(), String>>,
+    _guard: spinney::settings::Guard,
+}
+
+impl Gated {
+    fn new() -> Self {
+        let store = Store::in_memory();
+        let (verdicts, received): (_, Receiver<Result<(), String>>) = crossbeam_channel::unbounded();
+        // A refused write is checked twice, so the verdict belongs to the value.
+        let refused = parking_lot::Mutex::new(None);
+        let check = move |dir: Option<&spinney::Node>| {
+            let value = dir.and_then(|dir| dir.children().next()?.parse::<u32>());
+            let mut refused = refused.lock();
+            let verdict = if value.is_none() {
+                Ok(())
+            } else if *refused == value {
+                Err(String::new())
+            } else {
+                received.recv().unwrap_or(Ok(()))
+            };
+            verdict.inspect_err(|_| *refused = value)
+        };
+        let guard = store.guard("/counts", check).wait().unwrap();
+        Self { table: store.table("/counts").unwrap(), store, verdicts, _guard: guard }
+    }
+
+    /// Returns a write of `value` that is in flight, while the key is contended, and a caller that keeps it so.
+    fn write_in_flight(&self, value: u32) -> impl Future<Output = Result<(), Error>> + Unpin {
+        let runs = std::sync::Arc::new(AtomicUsize::new(0));
+        let (count, table) = (std::sync::Arc::clone(&runs), self.table.clone());
+        self.verdicts.send(Ok(())).unwrap();
+        let mut write = self.store.transact(move |txn| {
+            txn.get(&table, "hot")?;
+            if count.fetch_add(1, Ordering::SeqCst) == 0 {
+                self.store.set("/counts/hot", 1)?;
+            }
+            txn.insert(&table, "hot", &value)
+        });
+        poll_until(&mut write, &runs, 2);
+        write
+    }
+}
+
+#[test]
+fn a_closure_runs_on_a_write_in_flight_and_again_if_that_fails() {
+    for (verdict, expected) in [(Ok(()), [1, 50].as_slice()), (Err("no".to_owned()), &[1, 50, 1])] {
+        let gated = Gated::new();
+        let first = gated.write_in_flight(50);
+        let (runs, mut seen) = (AtomicUsize::new(0), Vec::new());
+        let mut second = gated.store.transact(|txn| {
+            seen.extend(txn.get(&gated.table, "hot")?);
+            runs.fetch_add(1, Ordering::SeqCst);
+            add_one(txn, &gated.table)
+        });
+        poll_until(&mut second, &runs, 2);
+
+        // A caller that has gone away fails nobody.
+        drop(first);
+        [verdict, Ok(())].into_iter().for_each(|verdict| gated.verdicts.send(verdict).unwrap());
+        assert_eq!(second.wait().unwrap(), expected.last().unwrap() + 1);
+        assert_eq!(seen, expected);
+    }
+}
+
+#[test]
+fn no_error_result_or_panic_comes_from_a_value_that_is_never_committed() {
+    for ending in ["error", "result", "panic"] {
+        let gated = Gated::new();
+        let _first = gated.write_in_flight(50);
+        let runs = AtomicUsize::new(0);
+        let mut second = gated.store.transact(|txn| {
+            runs.fetch_add(1, Ordering::SeqCst);
+            match (txn.get(&gated.table, "hot")?, ending) {
+                (Some(50), "error") => Err(Error::Busy),
+                (Some(50), "result") => Ok(50),
+                (Some(50), _) => std::panic::resume_unwind(Box::new(())),
+                _ => add_one(txn, &gated.table),
+            }
+        });
+        poll_until(&mut second, &runs, 2);
+
+        [Err("no".to_owned()), Ok(())].into_iter().for_each(|verdict| gated.verdicts.send(verdict).unwrap());
+        assert_eq!(second.wait().unwrap(), 2, "{ending}");
+    }
+}
+
+#[test]
+fn each_contended_increment_has_a_result_and_a_change_of_its_own() {
+    const THREADS: u32 = 8;
+    const CALLS: u32 = 25;
+    let dir = directory();
+    for store in [any_store(), Store::open(dir.path()).unwrap()] {
+        let table = store.table::<u32>("/counts").unwrap();
+        let mut changes = table.changes().unwrap();
+        let increments =
+            || Vec::from_iter((0..CALLS).map(|_| store.transact(|txn| add_one(txn, &table)).wait().unwrap()));
+        let mut results = thread::scope(|scope| {
+            let threads = Vec::from_iter((0..THREADS).map(|_| scope.spawn(increments)));
+            Vec::from_iter(threads.into_iter().flat_map(|thread| thread.join().unwrap()))
+        });
+        results.sort_unstable();
+        assert_eq!(results, Vec::from_iter(1..=THREADS * CALLS));
+
+        assert!(matches!(changes.recv().unwrap(), TableEvent::Resync(_)));
+        for count in results {
+            let TableEvent::Change { new, .. } = changes.recv().unwrap() else {
+                panic!("a change is missing")
+            };
+            assert_eq!(new.unwrap(), Some(count));
+        }
+    }
+}
+
+/// Moves money between three accounts, from `threads` threads of each store. No closure may see money missing.
+fn transfer_concurrently(stores: &[Store], threads: usize) {
+    let accounts = |store: &Store| store.table::<Account>("/accounts").unwrap();
+    accounts(&stores[0]).insert("0", &Account { cents: 5, notes: Vec::new() }).wait().unwrap();
+    let saw_half = AtomicBool::new(false);
+    let transfer = |store: &Store, from: usize| {
+        let accounts = accounts(store);
+        store
+            .transact(|txn| {
+                let total =
+                    txn.range(&accounts, ..)?.map(|entry| Ok(entry?.1.cents)).sum::<Result<i64, Error>>()?;
+                saw_half.fetch_or(total != 5, Ordering::SeqCst);
+                if txn.get(&accounts, &(from % 3).to_string())?.is_none_or(|account| account.cents == 0) {
+                    return Ok(());
+                }
+                for (name, change) in [(from % 3, -1), ((from + 1) % 3, 1)] {
+                    txn.update(&accounts, &name.to_string(), |account| {
+                        account.get_or_insert_default().cents += change
+                    })?;
+                }
+                Ok::<_, Error>(())
+            })
+            .wait()
+    };
+    thread::scope(|scope| {
+        for (number, store) in stores.iter().cycle().take(threads * stores.len()).enumerate() {
+            scope.spawn(move || (0..20).for_each(|round| transfer(store, number + round).unwrap()));
+        }
+    });
+
+    stores[0].latest().wait().unwrap();
+    let balances = Vec::from_iter(accounts(&stores[0]).iter().unwrap().map(|entry| entry.unwrap().1.cents));
+    assert!(
+        !saw_half.into_inner()
+            && balances.iter().sum::<i64>() == 5
+            && balances.iter().all(|cents| *cents >= 0)
+    );
+}
+
+#[test]
+fn contended_transfers_stay_serializable() {
+    let dir = directory();
+    transfer_concurrently(&[Store::open(dir.path()).unwrap()], 8);
+}
+
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+#[test]
+#[ignore = "long"]
+fn members_and_a_mirror_all_get_their_turn() {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    let cluster = crate::support::cluster::start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
+    let mut mirror = None;
+    wait_until("the mirror connects", || {
+        mirror = cluster.mirror_with(|connector| connector.request_timeout(TIMEOUT)).ok();
+        mirror.is_some()
+    });
+    let stores = [cluster.store(0), cluster.store(1), cluster.store(2), mirror.as_ref().unwrap().store()];
+    transfer_concurrently(&stores, 3);
+
+    // No caller pauses until the callers of each store have succeeded often.
+    let counts = [const { AtomicUsize::new(0) }; 4];
+    thread::scope(|scope| {
+        for (store, count) in stores.iter().zip(&counts).cycle().take(16) {
+            let (table, counts) = (store.table::<u32>("/counts").unwrap(), &counts);
+            scope.spawn(move || {
+                while counts.iter().any(|count| count.load(Ordering::SeqCst) < 40) {
+                    store.transact(|txn| add_one(txn, &table)).wait().unwrap();
+                    count.fetch_add(1, Ordering::SeqCst);
+                }
+            });
+        }
+    });
+    let total = counts.map(AtomicUsize::into_inner).iter().sum::<usize>();
+    assert_eq!(stores[0].get_latest("/counts/hot").unwrap().parse(), Some(total));
+}
+
+/// Runs `work` while another thread calls `write` without a pause.
+fn beside_a_writer<R: Send>(mut write: impl FnMut(u32), work: impl FnOnce() -> R + Send) -> R {
+    thread::scope(|scope| {
+        let working = scope.spawn(work);
+        (0..u32::MAX).take_while(|_| !working.is_finished()).for_each(&mut write);
+        working.join().unwrap()
+    })
+}
+
+#[test]
+fn closures_of_a_millisecond_succeed_beside_a_writer_whose_writes_keep_their_order() {
+    let dir = directory();
+    for (store, is_guarded) in
+        [(any_store(), false), (Store::open(dir.path()).unwrap(), false), (any_store(), true)]
+    {
+        let settings = store.settings::<Numbers>("/app");
+        let app = if is_guarded { settings.guard() } else { settings }.start().wait().unwrap();
+        let table = store.table::<u32>("/app").unwrap();
+        let write = |value| {
+            let writes =
+                ["/app/a", "/other", "/app/b", "/other"].map(|key| store.put(key).value(value).submit());
+            let indexes = writes.map(|write| write.wait().unwrap().index());
+            assert!(is_guarded || indexes.is_sorted(), "{indexes:?}");
+        };
+        beside_a_writer(write, || {
+            for _ in 0..3 {
+                let update = app.update(|app| {
+                    thread::sleep(Duration::from_millis(1));
+                    *app.entry("hot".to_owned()).or_default() += 1;
+                });
+                update.wait().unwrap();
+                let transaction = store.transact(|txn| {
+                    txn.get(&table, "a")?;
+                    thread::sleep(Duration::from_millis(1));
+                    add_one(txn, &table)
+                });
+                transaction.wait().unwrap();
+            }
+        });
+        assert_eq!(table.get("hot").unwrap(), Some(6));
+    }
+}
+
+#[test]
+fn a_closure_succeeds_beside_a_writer_that_never_waits_for_its_results() {
+    let dir = directory();
+    let store = Store::open(dir.path()).unwrap();
+    let table = store.table::<u32>("/counts").unwrap();
+    let copy = || {
+        store
+            .transact(|txn| {
+                let value = txn.get(&table, "hot")?;
+                thread::sleep(Duration::from_millis(1));
+                txn.insert(&table, "copy", &value.unwrap_or(0))
+            })
+            .wait()
+    };
+    beside_a_writer(
+        |value| drop(store.put("/counts/hot").value(value).submit()),
+        || (0..3).try_for_each(|_| copy()),
+    )
+    .unwrap();
+}
+
+#[test]
+fn a_blocked_closure_holds_up_no_write() {
+    let store = any_store();
+    let app = store.settings::<Numbers>("/app").start().wait().unwrap();
+    let ((enter, entered), (release, released)) = (bounded(0), bounded(0));
+    let edit = move |app: &mut Numbers| {
+        _ = enter.send(());
+        _ = released.recv();
+        app.insert("edited".to_owned(), 1);
+    };
+    thread::scope(|scope| {
+        let update = scope.spawn(|| app.update(edit).wait());
+        // The later runs have a turn, and hold the directory.
+        for value in 0..4 {
+            entered.recv().unwrap();
+            store.set("/other", value).unwrap();
+            store.set("/app/rival", value).unwrap();
+            release.send(()).unwrap();
+        }
+        drop((entered, release));
+        update.join().unwrap().unwrap();
+    });
+    assert_eq!((app.load()["rival"], app.load()["edited"]), (3, 1));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_slow_closure_gives_up_beside_a_writer_that_never_pauses_and_says_why() {
+    let store = Store::in_memory();
+    let table = store.table::<u32>("/counts").unwrap();
+    let slow = |_: &mut Option<u32>| thread::sleep(Duration::from_millis(100));
+    let is_defeated = |txn: &mut TableTransaction| {
+        let before = store.index();
+        txn.update(&table, "hot", slow)?;
+        wait_until("the writer has written", || store.index() > before.next());
+        txn.insert(&table, "copy", &1)
+    };
+    let result = beside_a_writer(
+        |value| drop(store.set("/counts/hot", value).unwrap()),
+        || store.transact(is_defeated).wait(),
+    );
+    assert!(
+        matches!(&result, Err(error @ Error::Contended) if error.to_string().contains("under a millisecond"))
+    );
+}
+
+#[test]
+fn entries_that_are_too_large_for_a_chain_are_updated_one_after_the_other() {
+    let dir = directory();
+    let store = Store::builder().dir(dir.path()).transaction_bytes(4_096).open().unwrap();
+    let table = store.table::<String>("/texts").unwrap();
+    table.insert("hot", &"x".repeat(3_000)).wait().unwrap();
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                (0..10).for_each(|_| {
+                    table.update("hot", |text| text.as_mut().unwrap().push('y')).wait().unwrap()
+                })
+            });
+        }
+    });
+    assert_eq!(table.get("hot").unwrap().unwrap().len(), 3_040);
+}
