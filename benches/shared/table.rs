@@ -99,7 +99,7 @@ impl Row {
             title,
             self.unit.show(self.spinney.median()),
             or_dash(baseline.median(), |median| self.unit.show(median)),
-            or_dash(self.ratio(), |ratio| format!("{ratio:.2}")),
+            or_dash(self.ratio(), |ratio| format!("{ratio:.*}", if ratio < 0.1 { 3 } else { 2 })),
             threshold,
             verdict.to_owned(),
             or_dash(self.spinney.spread().max(baseline.spread()), |spread| format!("{spread:.1}")),

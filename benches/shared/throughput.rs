@@ -1,9 +1,10 @@
-//! Measures the throughput of several threads.
+//! Measures the throughput of several threads, and the pauses of one.
 
 use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::keys;
 use crate::Result;
 
 /// Returns the number of operations per second of `threads` threads together.
@@ -43,4 +44,15 @@ where
         let handles: Vec<_> = (0..threads).map(|thread| scope.spawn(move || run(thread))).collect();
         handles.into_iter().map(|handle| handle.join().map_err(|_| "a thread panicked")?).sum()
     })
+}
+
+/// Inserts a million keys, and returns the milliseconds of the slowest insert.
+pub(crate) fn longest_insert(mut insert: impl FnMut(String) -> Result<()>) -> Result<[f64; 1]> {
+    let mut longest = Duration::ZERO;
+    for key in (0..1_000_000).map(keys::key) {
+        let start = Instant::now();
+        insert(key)?;
+        longest = longest.max(start.elapsed());
+    }
+    Ok([longest.as_secs_f64() * 1e3])
 }

@@ -57,6 +57,11 @@ impl Series {
         Self(self.sorted().last().copied().into_iter().collect())
     }
 
+    /// Returns only the minimum.
+    pub(crate) fn best(&self) -> Self {
+        Self(self.sorted().first().copied().into_iter().collect())
+    }
+
     /// Returns the ratio of the maximum to the minimum.
     pub(crate) fn spread(&self) -> f64 {
         let sorted = self.sorted();

@@ -2,13 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
-use super::{MILLION, fill, setter, ttl_setter};
+use super::{fill, setter, ttl_setter};
 use crate::baselines::TwoMaps;
 use crate::shared::keys::{self, VALUE, Values};
 use crate::shared::table::{Table, Threshold, Unit};
-use crate::shared::throughput::per_second;
+use crate::shared::throughput::{longest_insert, per_second};
 use crate::shared::turns::{in_turns, in_warm_turns};
 use crate::subject::Store;
 use crate::{Bench, Result, thresholds};
@@ -75,17 +74,6 @@ pub(super) fn rehash(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         .add("longest set while a store grows to 1M keys", Unit::Milliseconds, &store)
         .baseline("a hash map", &map);
     Ok(())
-}
-
-/// Inserts a million keys, and returns the milliseconds of the slowest insert.
-fn longest_insert(mut insert: impl FnMut(String) -> Result<()>) -> Result<[f64; 1]> {
-    let mut longest = Duration::ZERO;
-    for key in (0..MILLION).map(keys::key) {
-        let start = Instant::now();
-        insert(key)?;
-        longest = longest.max(start.elapsed());
-    }
-    Ok([longest.as_secs_f64() * 1e3])
 }
 
 /// Measures a writer beside threads that read without a pause.
