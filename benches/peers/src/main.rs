@@ -9,8 +9,8 @@
 //!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
 //!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
 //!   cargo run --release -- table                a typed table, compared with redb and sled: see [`table`]
-//!   cargo run --release -- transact             transactions on such tables: see [`transact`]
-//!   cargo run --release -- queue                a queue with 64 workers, compared with SQLite: see [`queue`]
+//!   cargo run --release -- transact             transactions, also compared with SQLite and Valkey: see [`transact`]
+//!   cargo run --release -- queue                a queue with 64 workers, compared with SQLite and Valkey: see [`queue`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -51,6 +51,7 @@ mod shared {
 }
 mod table;
 mod transact;
+mod valkey;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -81,9 +82,9 @@ fn main() -> ExitCode {
         Some(child::FLAG) => child::run(&arguments[1..]),
         Some(watch::NAME) => watch::compare(),
         Some(settings::NAME) => settings::compare(),
-        Some(queue::NAME) => queue::compare(),
+        Some(queue::NAME) => rounds(&arguments[1..]).and_then(queue::compare),
         Some(table::NAME) => table::compare(),
-        Some(transact::NAME) => transact::compare(),
+        Some(transact::NAME) => rounds(&arguments[1..]).and_then(transact::compare),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),
     };
     match outcome {
@@ -92,6 +93,20 @@ fn main() -> ExitCode {
             eprintln!("{error}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Returns the number of rounds from the arguments of `queue` or `transact`.
+fn rounds(arguments: &[String]) -> Result<usize> {
+    match arguments {
+        [] => Ok(7),
+        [flag, number]
+            if flag == "--rounds"
+                && let Ok(rounds @ 1..) = number.parse() =>
+        {
+            Ok(rounds)
+        }
+        _ => Err("the only option of this benchmark is --rounds N, with a number above 0".into()),
     }
 }
 

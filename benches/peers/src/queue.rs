@@ -1,19 +1,22 @@
-//! A durable queue with 64 workers, beside one in SQLite.
+//! A durable queue with 64 workers, beside one in SQLite and one in Valkey.
 //!
 //! ```text
-//!   cargo run --release -- queue      about a minute
+//!   cargo run --release -- queue      about a minute; less with `--rounds 1`
 //! ```
 //!
 //! Each worker claims a task, and finishes it together with a result. Both steps are durable. The tasks are pushed
 //! beforehand. SQLite is set up as in [`contestants`](crate::contestants): WAL mode, `synchronous=FULL`, and one
-//! connection behind a mutex.
+//! connection behind a mutex. In [Valkey](crate::valkey), a worker moves a task to a list of its own, and then removes it
+//! from there in one transaction with the result. Such a claim has no TTL, and counts no attempts.
 //!
 //! | row | as a share of | required | aim |
 //! | --- | --- | --- | --- |
 //! | standalone | SQLite | 2 | 5 |
+//! | standalone | Valkey | | 2 |
 //! | among 100,000 tasks | among 1,000 | 0.8 | 1 |
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
@@ -22,16 +25,18 @@ use rusqlite::Connection;
 use spinney::{Queue, Store, Table};
 
 use crate::Result;
+use crate::contestants::durable_sqlite;
 use crate::members::Members;
+use crate::report::times;
 use crate::shared::machine;
 use crate::shared::turns::{Turn, in_warm_turns};
+use crate::valkey::Valkey;
 
 /// Argument that selects this benchmark.
 pub const NAME: &str = "queue";
 
 const WORKERS: usize = 64;
 const TASKS_PER_WORKER: usize = 32;
-const ROUNDS: usize = 7;
 const TASK: &str = r#"{"shot":"harbour","frame":1024}"#;
 
 trait Tasks: Sync {
@@ -41,30 +46,35 @@ trait Tasks: Sync {
     fn run_one(&self, worker: &str) -> Result<()>;
 }
 
-pub fn compare() -> Result<()> {
+pub fn compare(rounds: usize) -> Result<()> {
     let program = std::env::current_exe()?;
     let scratch = machine::scratch(program.parent().ok_or("the program lies in no directory")?)?;
     let path = |name| scratch.path().join(name);
     let members = Members::start_empty(&path("members"), |builder| builder)?;
-    let contestants: [(&str, usize, &dyn Tasks); 4] = [
-        ("SQLite", 1_000, &Sqlite::open(&path("sqlite"))?),
-        ("spinney", 1_000, &Spinney::new(Store::open(path("short"))?)?),
-        ("spinney", 100_000, &Spinney::new(Store::open(path("long"))?)?),
-        ("spinney, 3 members", 1_000, &Spinney::new(members.leader()?)?),
+    let valkey = Valkey::start(&path("valkey"))?;
+    let contestants: [(&str, usize, Option<&dyn Tasks>); 5] = [
+        ("SQLite", 1_000, Some(&Sqlite::open(&path("sqlite"))?)),
+        ("Valkey", 1_000, valkey.as_ref().map(|valkey| valkey as _)),
+        ("spinney", 1_000, Some(&Spinney::new(Store::open(path("short"))?)?)),
+        ("spinney", 100_000, Some(&Spinney::new(Store::open(path("long"))?)?)),
+        ("spinney, 3 members", 1_000, Some(&Spinney::new(members.leader()?)?)),
     ];
-    contestants.iter().try_for_each(|(_, backlog, tasks)| tasks.push(*backlog))?;
+    for (_, backlog, tasks) in contestants {
+        tasks.map_or(Ok(()), |tasks| tasks.push(backlog))?;
+    }
 
-    let turns =
-        contestants.map(|(_, _, tasks)| Box::new(move || Ok([finished_per_second(tasks)?])) as Turn<'_, 1>);
-    let results = in_warm_turns(ROUNDS, turns)?;
+    let turns = contestants.map(|(_, _, tasks)| {
+        Box::new(move || Ok([tasks.map_or(Ok(f64::NAN), finished_per_second)?])) as Turn<'_, 1>
+    });
+    let results = in_warm_turns(rounds, turns)?;
+    let [[sqlite], [valkey], ..] = &results;
     println!("finished tasks with {WORKERS} workers");
-    for ((name, backlog, _), [rate]) in contestants.iter().zip(&results) {
-        let ratio = rate.with(&results[0][0], |rate, sqlite| rate / sqlite).median();
-        let thousands = rate.median() / 1e3;
-        println!(
-            "  {name:<20} among {backlog:>6} {thousands:>7.1} k/s  {ratio:>5.2} x SQLite  spread {:.2}",
-            rate.spread()
-        );
+    for ((name, backlog, tasks), [rate]) in contestants.iter().zip(&results) {
+        if tasks.is_some() {
+            let (thousands, spread) = (rate.median() / 1e3, rate.spread());
+            let ratios = times(rate, sqlite, "x SQLite") + &times(rate, valkey, "x Valkey");
+            println!("  {name:<20} among {backlog:>6} {thousands:>7.1} k/s  spread {spread:.2}{ratios}");
+        }
     }
     Ok(())
 }
@@ -116,9 +126,7 @@ struct Sqlite(Mutex<Connection>);
 
 impl Sqlite {
     fn open(path: &Path) -> Result<Self> {
-        let connection = Connection::open(path)?;
-        connection.pragma_update(None, "journal_mode", "WAL")?;
-        connection.pragma_update(None, "synchronous", "FULL")?;
+        let connection = durable_sqlite(path)?;
         connection.execute_batch(
             "CREATE TABLE tasks (id INTEGER PRIMARY KEY, task TEXT, attempts INTEGER DEFAULT 0, claimed_until INTEGER DEFAULT 0);
              CREATE TABLE results (worker TEXT PRIMARY KEY, task INTEGER) WITHOUT ROWID;",
@@ -152,5 +160,22 @@ impl Tasks for Sqlite {
             .prepare_cached("INSERT OR REPLACE INTO results VALUES (?1, ?2)")?
             .execute((worker, id))?;
         Ok(transaction.commit()?)
+    }
+}
+
+impl Tasks for Valkey {
+    fn push(&self, count: usize) -> Result<()> {
+        self.call(&[vec!["RPUSH", "ready"], vec![TASK; count]].concat()).map(drop)
+    }
+
+    fn run_one(&self, worker: &str) -> Result<()> {
+        static RESULT: AtomicU64 = AtomicU64::new(0);
+        let claimed = format!("claimed:{worker}");
+        let task = self.call(&["LMOVE", "ready", &claimed, "LEFT", "RIGHT"])?;
+
+        let result = RESULT.fetch_add(1, Ordering::Relaxed).to_string();
+        let responses =
+            self.transact(&[&["LREM", &claimed, "1", &task], &["HSET", "results", worker, &result]])?;
+        if responses.starts_with("1 ") { Ok(()) } else { Err("Valkey has lost a claimed task".into()) }
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::contestants::Kind;
+use crate::shared::turns::Series;
 
 /// A measured quantity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,4 +99,10 @@ impl fmt::Display for Results {
 /// Formats large numbers without, and small ones with decimal places.
 fn number(value: f64) -> String {
     if value < 100.0 { format!("{value:.2}") } else { format!("{value:.0}") }
+}
+
+/// Formats the median ratio of `rate` to `base` as a column. Returns nothing if `base` was not measured.
+pub fn times(rate: &Series, base: &Series, label: &str) -> String {
+    let ratio = rate.with(base, |rate, base| rate / base).median();
+    if ratio.is_nan() { String::new() } else { format!("  {ratio:>5.2} {label}") }
 }

@@ -1,40 +1,47 @@
-//! Durable transactions by 64 callers, beside redb and sled with the same JSON values.
+//! Durable transactions by 64 callers, beside redb, sled and SQLite with the same JSON values, and beside Valkey.
 //!
 //! ```text
-//!   cargo run --release -- transact      about a minute
+//!   cargo run --release -- transact      about a minute; less with `--rounds 1`
 //! ```
 //!
 //! A transaction adds one to a counter in each of two tables, or to one counter that all callers share. No call may
-//! fail. As in [`table`](crate::table), sled's `flush` is followed by an fsync.
+//! fail. As in [`table`](crate::table), sled's `flush` is followed by an fsync. SQLite is set up as in
+//! [`contestants`](crate::contestants). [Valkey](crate::valkey) stores plain numbers, and adds to them in the server, so
+//! no code of the caller runs between the read and the write.
 //!
 //! | row | as a share of | required | aim |
 //! | --- | --- | --- | --- |
 //! | two own entries, standalone | durable inserts | 0.6 | 0.8 |
 //! | two own entries, three members | durable inserts | 0.35 | 0.5 |
 //! | one shared entry | the same behind a mutex | 0.8 | 1 |
+//! | one shared entry, standalone | Valkey | | 2 |
 
 use std::fs::File;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use redb::{Database, ReadableTable, TableDefinition};
+use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
 use sled::Transactional;
 use sled::transaction::ConflictableTransactionError;
 use spinney::{Store, Table};
 
 use crate::Result;
+use crate::contestants::durable_sqlite;
 use crate::members::Members;
+use crate::report::times;
 use crate::shared::machine;
 use crate::shared::throughput::per_second;
 use crate::shared::turns::{Turn, in_warm_turns};
+use crate::valkey::Valkey;
 
 /// Argument that selects this benchmark.
 pub const NAME: &str = "transact";
 
 const CALLERS: usize = 64;
-const ROUNDS: usize = 7;
 const SLICE: Duration = Duration::from_millis(300);
 const TABLES: [&str; 2] = ["accounts", "totals"];
 const SHARED: &str = "shared";
@@ -56,31 +63,37 @@ trait Counters: Sync {
     fn increment(&self, name: &str, tables: usize) -> Result<()>;
 }
 
-pub fn compare() -> Result<()> {
+pub fn compare(rounds: usize) -> Result<()> {
     let program = std::env::current_exe()?;
     let scratch = machine::scratch(program.parent().ok_or("the program lies in no directory")?)?;
     let path = |name| scratch.path().join(name);
 
     let members = Members::start_empty(&path("members"), |builder| builder)?;
-    let contestants: [(&str, &dyn Counters); 4] = [
-        ("spinney", &Spinney::new(Store::open(path("spinney"))?)?),
-        ("spinney, 3 members", &Spinney::new(members.leader()?)?),
-        ("redb", &Database::create(path("redb"))?),
-        ("sled", &Sled::new(sled::open(path("sled"))?, File::open(path("sled").join("db"))?)?),
+    let valkey = Valkey::start(&path("valkey"))?;
+    let contestants: [(&str, Option<&dyn Counters>); 6] = [
+        ("spinney", Some(&Spinney::new(Store::open(path("spinney"))?)?)),
+        ("spinney, 3 members", Some(&Spinney::new(members.leader()?)?)),
+        ("redb", Some(&Database::create(path("redb"))?)),
+        ("sled", Some(&Sled::new(sled::open(path("sled"))?, File::open(path("sled").join("db"))?)?)),
+        ("SQLite", Some(&Sqlite::open(&path("sqlite"))?)),
+        ("Valkey", valkey.as_ref().map(|valkey| valkey as _)),
     ];
 
-    let turns = contestants.map(|(_, counters)| Box::new(move || measure(counters)) as Turn<'_, 4>);
-    let results = in_warm_turns(ROUNDS, turns)?;
+    let turns = contestants
+        .map(|(_, counters)| Box::new(move || counters.map_or(Ok([f64::NAN; 4]), measure)) as Turn<'_, 4>);
+    let results = in_warm_turns(rounds, turns)?;
+    let [.., valkey] = &results;
     for (row, title) in TITLES.iter().enumerate() {
         println!("\n{CALLERS} callers: {title}");
-        for ((name, _), rates) in contestants.iter().zip(&results) {
-            print!("  {name:<20} {:>7.1} k/s  spread {:.2}", rates[row].median() / 1e3, rates[row].spread());
+        for ((name, _), rates) in
+            contestants.iter().zip(&results).filter(|((_, counters), _)| counters.is_some())
+        {
+            let rate = &rates[row];
+            print!("  {name:<20} {:>7.1} k/s  spread {:.2}", rate.median() / 1e3, rate.spread());
+            print!("{}", times(rate, &valkey[row], "x Valkey"));
             // Every second row follows its baseline.
             if row % 2 == 1 {
-                print!(
-                    "  {:.2} of the row above",
-                    rates[row].with(&rates[row - 1], |rate, base| rate / base).median()
-                );
+                print!("{}", times(rate, &rates[row - 1], "of the row above"));
             }
             println!();
         }
@@ -202,5 +215,54 @@ impl Counters for Sled {
             Ok(())
         })?;
         self.sync()
+    }
+}
+
+struct Sqlite(Mutex<Connection>);
+
+impl Sqlite {
+    const GET: &str = "SELECT json FROM counters WHERE map = ?1 AND name = ?2";
+    const SET: &str =
+        "INSERT INTO counters VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET json = excluded.json";
+
+    fn open(path: &Path) -> Result<Self> {
+        let connection = durable_sqlite(path)?;
+        connection.execute_batch(
+            "CREATE TABLE counters (map TEXT, name TEXT, json BLOB, PRIMARY KEY (map, name)) WITHOUT ROWID",
+        )?;
+        Ok(Self(Mutex::new(connection)))
+    }
+}
+
+impl Counters for Sqlite {
+    fn insert(&self, name: &str, counter: &Counter) -> Result<()> {
+        let json = serde_json::to_vec(counter)?;
+        self.0.lock().prepare_cached(Self::SET)?.execute((TABLES[0], name, json))?;
+        Ok(())
+    }
+
+    fn increment(&self, name: &str, tables: usize) -> Result<()> {
+        let mut connection = self.0.lock();
+        let transaction = connection.transaction()?;
+        for table in &TABLES[..tables] {
+            let old: Option<Vec<u8>> = transaction
+                .prepare_cached(Self::GET)?
+                .query_row((table, name), |row| row.get(0))
+                .optional()?;
+            transaction.prepare_cached(Self::SET)?.execute((table, name, incremented(old.as_deref())?))?;
+        }
+        Ok(transaction.commit()?)
+    }
+}
+
+impl Counters for Valkey {
+    fn insert(&self, name: &str, counter: &Counter) -> Result<()> {
+        self.call(&["HSET", TABLES[0], name, &counter.count.to_string()]).map(drop)
+    }
+
+    fn increment(&self, name: &str, tables: usize) -> Result<()> {
+        let [first, second] = TABLES.map(|table| ["HINCRBY", table, name, "1"]);
+        // A single command is atomic without a transaction.
+        if tables == 1 { self.call(&first) } else { self.transact(&[&first, &second]) }.map(drop)
     }
 }

@@ -15,6 +15,7 @@ use std::str::FromStr;
 
 use crate::Result;
 use crate::report::Row;
+pub use sqlite::durable_sqlite;
 
 /// Durability of writes.
 #[derive(Clone, Copy, PartialEq, Eq)]

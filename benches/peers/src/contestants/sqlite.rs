@@ -35,6 +35,11 @@ impl Sqlite {
     }
 }
 
+/// Opens a database whose commits wait for an fsync.
+pub fn durable_sqlite(path: &Path) -> Result<Connection> {
+    connect(path, Sync::Each)
+}
+
 fn connect(path: &Path, sync: Sync) -> Result<Connection> {
     let connection = Connection::open(path)?;
     connection.pragma_update(None, "journal_mode", "WAL")?;
