@@ -113,9 +113,7 @@ impl Attempt {
         self.runs += 1;
         self.prediction = None;
         let Some(turn) = &self.turn else { return self.store.view() };
-        if !self.keys_to_hold.is_empty() {
-            turn.hold(&self.keys_to_hold);
-        }
+        turn.hold(&self.keys_to_hold);
         self.began = Some(Clock::instant());
 
         if !std::mem::take(&mut self.reads_committed) {
@@ -150,10 +148,12 @@ impl Attempt {
         }
 
         let run_time = self.began.take().map(Clock::since);
-        let key = match self.store.engine().commit(command, self.turn.take(), self.deadline) {
-            Commit::NeedsTurn(key) => key,
+        let (key, has_conflicted) = match self.store.engine().commit(command, self.turn.take(), self.deadline)
+        {
+            Commit::WouldConflict(key) => (key, true),
+            Commit::MustQueue(key) => (key, false),
             Commit::Sent(pending) => match pending.await {
-                Err(Error::CompareFailed { key, .. }) => key,
+                Err(Error::CompareFailed { key, .. }) => (key, true),
                 result => return result.map(|()| None),
             },
         };
@@ -163,7 +163,7 @@ impl Attempt {
         self.check_patience()?;
 
         let engine = self.store.engine();
-        let turn = Turn::take(engine, key, self.queue_deadline).await;
+        let turn = Turn::take(engine, key, has_conflicted, self.queue_deadline).await;
         let turn = turn.map_err(|error| {
             if self.slow_runs > 0 && engine.has_passed(self.queue_deadline) {
                 Error::Contended
@@ -171,9 +171,8 @@ impl Attempt {
                 error
             }
         })?;
-        let can_chain = !self.is_too_large
-            && engine.compares_content()
-            && (self.keys_to_hold.is_empty() || !turn.has_opaque_link());
+        let can_chain =
+            !self.is_too_large && engine.compares_content() && !turn.has_opaque_link(&self.keys_to_hold);
         self.turn = Some(turn);
         if can_chain { Ok(Some(self)) } else { self.wait_for_commits().await }
     }
@@ -184,10 +183,7 @@ impl Attempt {
         self.check_patience()?;
         self.prediction = None;
         if let Some(turn) = &self.turn {
-            if !self.keys_to_hold.is_empty() {
-                turn.hold(&self.keys_to_hold);
-            }
-            turn.drain().await;
+            turn.drain(&self.keys_to_hold).await;
         }
         self.store.engine().check_deadline(self.queue_deadline)?;
         self.reads_committed = true;

@@ -182,7 +182,7 @@ impl<'a> Put<'a> {
     /// But a write that waits for [a guard](crate::Store::guard) does not hold up writes to keys outside that directory.
     ///
     /// If a closure of [`Store::transact`](crate::Store::transact) keeps losing against writes of this key, the call can wait for that
-    /// closure, for up to 5 ms.
+    /// closure, usually for a millisecond, and for 25 ms at most.
     ///
     /// [`Pending::wait`] returns all errors, including [`Error::Busy`] if too many writes are waiting.
     pub fn submit(self) -> Pending<Arc<Change>> {

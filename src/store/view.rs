@@ -34,6 +34,7 @@ pub struct View {
     time: Timestamp,
     /// Whether the view comes from a member that has never received data.
     lacks_data: bool,
+    is_predicted: bool,
     /// If the view comes from a mirror, the parts of the tree that the mirror copies. Reading any other key
     /// is an error.
     #[cfg(feature = "connect")]
@@ -75,6 +76,7 @@ impl View {
             index,
             time,
             lacks_data: false,
+            is_predicted: false,
             #[cfg(feature = "connect")]
             prefixes: None,
         }
@@ -82,7 +84,11 @@ impl View {
 
     /// Replaces the content by a prediction, which only the closure of a read-modify-write may see.
     pub(crate) fn predicted(self, root: Node, index: Index) -> Self {
-        Self { root, index, ..self }
+        Self { root, index, is_predicted: true, ..self }
+    }
+
+    pub(crate) fn is_predicted(&self) -> bool {
+        self.is_predicted
     }
 
     pub(super) fn lacking_data(self, lacks_data: bool) -> Self {

@@ -1,13 +1,11 @@
 //! Closures of transactions and updates that compete for the same keys. `src/engine/pipeline/tests/` has the models.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Waker};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::bounded;
 use serde::{Deserialize, Serialize};
 use spinney::{Error, Store, Table, TableEvent, TableTransaction};
 
@@ -26,102 +24,134 @@ fn add_one(txn: &mut TableTransaction, table: &Table<u32>) -> Result<u32, Error>
     txn.update(table, "hot", |count| *count.insert(count.unwrap_or(0) + 1))
 }
 
-/// Polls `call` until its closure has run `runs` times, and it waits for a write or a turn.
-fn poll_until(call: &mut (impl Future + Unpin), count: &AtomicUsize, runs: usize) {
-    wait_until("the closure has run", || {
-        assert!(Pin::new(&mut *call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        count.load(Ordering::SeqCst) >= runs
-    });
-}
+/// A mirror does not know the guards of its member, so it predicts writes that the test can hold up and refuse there.
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+mod behind_a_refused_write {
+    use std::pin::Pin;
+    use std::sync::atomic::AtomicUsize;
+    use std::task::{Context, Waker};
 
-/// A table whose writes wait in a guard until the test decides about them.
-struct Gated {
-    store: Store,
-    table: Table<u32>,
-    verdicts: Sender<Result<(), String>>,
-    _guard: spinney::settings::Guard,
-}
+    use crossbeam_channel::Sender;
+    use spinney::testing::{Cluster, Mirror};
 
-impl Gated {
-    fn new() -> Self {
-        let store = Store::in_memory();
-        let (verdicts, received): (_, Receiver<Result<(), String>>) = crossbeam_channel::unbounded();
-        // A refused write is checked twice, so the verdict belongs to the value.
-        let refused = parking_lot::Mutex::new(None);
-        let check = move |dir: Option<&spinney::Node>| {
-            let value = dir.and_then(|dir| dir.children().next()?.parse::<u32>());
-            let mut refused = refused.lock();
-            let verdict = if value.is_none() {
-                Ok(())
-            } else if *refused == value {
-                Err(String::new())
-            } else {
-                received.recv().unwrap_or(Ok(()))
+    use super::*;
+
+    const PENDING: u32 = 50;
+
+    /// The entry has the value 1, and a write of [`PENDING`] is in flight. Its caller has gone away, which must fail nobody.
+    struct Scene {
+        store: Store,
+        table: Table<u32>,
+        verdict: Sender<bool>,
+        _parts: (spinney::settings::Guard, Mirror, Cluster),
+    }
+
+    /// Polls `call` until its closure has run twice, and it waits for a write.
+    fn poll_two_runs(call: &mut (impl Future + Unpin), runs: &AtomicUsize) {
+        wait_until("the closure has run twice", || {
+            assert!(Pin::new(&mut *call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            runs.load(Ordering::SeqCst) >= 2
+        });
+    }
+
+    impl Scene {
+        fn new() -> Self {
+            const TIMEOUT: Duration = Duration::from_secs(120);
+            let cluster =
+                crate::support::cluster::start_cluster(1, |builder| builder.request_timeout(TIMEOUT));
+            let mirror = cluster.mirror_with(|connector| connector.request_timeout(TIMEOUT)).unwrap();
+            let (store, member) = (mirror.store(), cluster.store(0));
+            let table = store.table::<u32>("/counts").unwrap();
+
+            let (verdict, received) = bounded(1);
+            let decided = std::sync::OnceLock::new();
+            let check = move |dir: Option<&spinney::Node>| {
+                let is_pending = dir.and_then(|dir| dir.children().next()?.parse()) == Some(PENDING);
+                let passes = !is_pending || *decided.get_or_init(|| received.recv().unwrap_or(true));
+                if passes { Ok(()) } else { Err("refused".to_owned()) }
             };
-            verdict.inspect_err(|_| *refused = value)
+            let guard = member.guard("/counts", check).wait().unwrap();
+
+            // The first run conflicts, which makes the key contended.
+            let runs = AtomicUsize::new(0);
+            let mut write = store.transact(|txn| {
+                txn.get(&table, "hot")?;
+                if runs.fetch_add(1, Ordering::SeqCst) == 0 {
+                    store.set("/counts/hot", 1)?;
+                }
+                txn.insert(&table, "hot", &PENDING)
+            });
+            poll_two_runs(&mut write, &runs);
+            drop(write);
+            Self { store, table, verdict, _parts: (guard, mirror, cluster) }
+        }
+    }
+
+    #[test]
+    fn a_closure_runs_on_the_write_in_flight_and_again_if_that_fails() {
+        for (passes, expected) in [(true, [1, PENDING].as_slice()), (false, &[1, PENDING, 1])] {
+            let Scene { store, table, verdict, _parts } = &Scene::new();
+            let (runs, mut seen) = (AtomicUsize::new(0), Vec::new());
+            let mut call = store.transact(|txn| {
+                seen.extend(txn.get(table, "hot")?);
+                runs.fetch_add(1, Ordering::SeqCst);
+                add_one(txn, table)
+            });
+            poll_two_runs(&mut call, &runs);
+
+            verdict.send(passes).unwrap();
+            assert_eq!(call.wait().unwrap(), expected.last().unwrap() + 1);
+            assert_eq!(seen, expected);
+        }
+    }
+
+    #[test]
+    fn no_error_result_panic_or_peek_shows_the_value_that_is_never_committed() {
+        for ending in ["error", "result", "panic"] {
+            let Scene { store, table, verdict, _parts } = &Scene::new();
+            let (runs, mut peeked) = (AtomicUsize::new(0), Vec::new());
+            let mut call = store.transact(|txn| {
+                runs.fetch_add(1, Ordering::SeqCst);
+                peeked.extend(txn.peek(table, ..)?.map(|entry| entry.unwrap().1));
+                match (txn.get(table, "hot")?, ending) {
+                    (Some(PENDING), "error") => Err(Error::Busy),
+                    (Some(PENDING), "result") => Ok(PENDING),
+                    (Some(PENDING), _) => std::panic::resume_unwind(Box::new(())),
+                    _ => add_one(txn, table),
+                }
+            });
+            poll_two_runs(&mut call, &runs);
+
+            verdict.send(false).unwrap();
+            assert_eq!((call.wait().unwrap(), peeked), (2, vec![1; 3]), "{ending}");
+        }
+    }
+}
+
+#[test]
+fn no_closure_sees_a_value_that_a_guard_of_its_store_refuses() {
+    let store = any_store();
+    let table = store.table::<u32>("/counts").unwrap();
+    let is_positive =
+        |dir: Option<&spinney::Node>| match dir.and_then(|dir| dir.children().next()?.parse::<u32>()) {
+            Some(0) => Err("zero".to_owned()),
+            _ => Ok(()),
         };
-        let guard = store.guard("/counts", check).wait().unwrap();
-        Self { table: store.table("/counts").unwrap(), store, verdicts, _guard: guard }
-    }
+    let _guard = store.guard("/counts", is_positive).wait().unwrap();
+    let saw_zero = AtomicBool::new(false);
+    let increment = || {
+        store
+            .transact(|txn| add_one(txn, &table).map(|count| saw_zero.fetch_or(count == 1, Ordering::SeqCst)))
+            .wait()
+            .unwrap();
+    };
 
-    /// Returns a write of `value` that is in flight, while the key is contended, and a caller that keeps it so.
-    fn write_in_flight(&self, value: u32) -> impl Future<Output = Result<(), Error>> + Unpin {
-        let runs = std::sync::Arc::new(AtomicUsize::new(0));
-        let (count, table) = (std::sync::Arc::clone(&runs), self.table.clone());
-        self.verdicts.send(Ok(())).unwrap();
-        let mut write = self.store.transact(move |txn| {
-            txn.get(&table, "hot")?;
-            if count.fetch_add(1, Ordering::SeqCst) == 0 {
-                self.store.set("/counts/hot", 1)?;
-            }
-            txn.insert(&table, "hot", &value)
-        });
-        poll_until(&mut write, &runs, 2);
-        write
-    }
-}
-
-#[test]
-fn a_closure_runs_on_a_write_in_flight_and_again_if_that_fails() {
-    for (verdict, expected) in [(Ok(()), [1, 50].as_slice()), (Err("no".to_owned()), &[1, 50, 1])] {
-        let gated = Gated::new();
-        let first = gated.write_in_flight(50);
-        let (runs, mut seen) = (AtomicUsize::new(0), Vec::new());
-        let mut second = gated.store.transact(|txn| {
-            seen.extend(txn.get(&gated.table, "hot")?);
-            runs.fetch_add(1, Ordering::SeqCst);
-            add_one(txn, &gated.table)
-        });
-        poll_until(&mut second, &runs, 2);
-
-        // A caller that has gone away fails nobody.
-        drop(first);
-        [verdict, Ok(())].into_iter().for_each(|verdict| gated.verdicts.send(verdict).unwrap());
-        assert_eq!(second.wait().unwrap(), expected.last().unwrap() + 1);
-        assert_eq!(seen, expected);
-    }
-}
-
-#[test]
-fn no_error_result_or_panic_comes_from_a_value_that_is_never_committed() {
-    for ending in ["error", "result", "panic"] {
-        let gated = Gated::new();
-        let _first = gated.write_in_flight(50);
-        let runs = AtomicUsize::new(0);
-        let mut second = gated.store.transact(|txn| {
-            runs.fetch_add(1, Ordering::SeqCst);
-            match (txn.get(&gated.table, "hot")?, ending) {
-                (Some(50), "error") => Err(Error::Busy),
-                (Some(50), "result") => Ok(50),
-                (Some(50), _) => std::panic::resume_unwind(Box::new(())),
-                _ => add_one(txn, &gated.table),
-            }
-        });
-        poll_until(&mut second, &runs, 2);
-
-        [Err("no".to_owned()), Ok(())].into_iter().for_each(|verdict| gated.verdicts.send(verdict).unwrap());
-        assert_eq!(second.wait().unwrap(), 2, "{ending}");
-    }
+    table.insert("hot", &1).wait().unwrap();
+    let write_zero = |_| drop(store.put("/counts/hot").value(0).submit().wait().unwrap_err());
+    beside_a_writer(write_zero, || {
+        thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(|| (0..25).for_each(|_| increment())))))
+    });
+    assert_eq!((table.get("hot").unwrap(), saw_zero.into_inner()), (Some(101), false));
 }
 
 #[test]
@@ -200,6 +230,8 @@ fn contended_transfers_stay_serializable() {
 #[test]
 #[ignore = "long"]
 fn members_and_a_mirror_all_get_their_turn() {
+    use std::sync::atomic::AtomicUsize;
+
     const TIMEOUT: Duration = Duration::from_secs(60);
     let cluster = crate::support::cluster::start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
     let mut mirror = None;

@@ -8,33 +8,45 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::pacer::Trip;
+use crate::base::model::codec;
 use crate::base::model::key::Key;
 use crate::engine::Clock;
 use crate::error::Error;
-use crate::state::tree::Transaction;
+use crate::state::tree::{Expect, Operation, PutCommand, PutMode, Transaction};
 
 pub(super) struct Link {
     /// The contended key.
     pub(super) key: Key,
-    /// `None` for a command of etcd's v3 API, whose effect is not predicted.
+    /// `None` if the effect is not predicted: for a command of etcd's v3 API, and for one that a guard may still refuse. A closure
+    /// can therefore rely on the guards of its store.
     pub(super) transaction: Option<Transaction>,
-    /// Whether a closure of this store has sent it.
-    pub(super) is_own: bool,
+    pub(super) sender: Sender,
+    /// The size of `transaction`.
+    pub(super) bytes: usize,
     sent: Instant,
     done: OnceLock<Instant>,
     has_conflicted: AtomicBool,
     waiting: Mutex<Vec<Waker>>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    /// A plain write, or the write of a mirror.
+    Client { is_conditional: bool },
+    /// A closure of this store.
+    Closure { has_turn: bool },
+}
+
 /// Travels with a write, and ends its link when it is dropped. That takes no lock of the pipeline, because an engine may hold any lock.
 pub(in crate::engine) struct LinkEnd(Arc<Link>);
 
 impl Link {
-    pub(super) fn new(key: Key, transaction: Option<Transaction>, is_own: bool) -> (Arc<Self>, LinkEnd) {
+    pub(super) fn new(key: Key, transaction: Option<Transaction>, sender: Sender) -> (Arc<Self>, LinkEnd) {
         let link = Arc::new(Self {
             key,
+            bytes: transaction.as_ref().map_or(0, codec::encoded_len),
             transaction,
-            is_own,
+            sender,
             sent: Clock::instant(),
             done: OnceLock::new(),
             has_conflicted: AtomicBool::new(false),
@@ -46,7 +58,24 @@ impl Link {
     /// Returns `None` while the write is in flight.
     pub(super) fn trip(&self) -> Option<Trip> {
         let done = *self.done.get()?;
-        Some(Trip { sent: self.sent, done, has_conflicted: self.has_conflicted.load(Ordering::Relaxed) })
+        let mut checks = self.transaction.iter().flat_map(|transaction| &transaction.checks);
+        let is_chained = checks.any(|check| matches!(check.expect, Expect::Content(_)));
+        Some(Trip {
+            sent: self.sent,
+            done,
+            has_conflicted: self.has_conflicted.load(Ordering::Relaxed),
+            is_chained,
+        })
+    }
+
+    /// Returns the key of the file that this write sets, if that is all that it does.
+    pub(super) fn key_of_plain_set(&self) -> Option<&Key> {
+        match &self.transaction.as_ref().filter(|write| write.checks.is_empty())?.operations[..] {
+            [Operation::Put(PutCommand { key, mode: PutMode::Set, dir: false, refresh: false, .. })] => {
+                Some(key)
+            }
+            _ => None,
+        }
     }
 
     pub(super) fn poll_end(&self, waker: &Waker) -> Poll<()> {

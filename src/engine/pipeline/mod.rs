@@ -17,7 +17,7 @@
 //! turn without harm. `store/attempt.rs` has the steps of one call.
 //!
 //! A plain write takes no turn. If such writes keep defeating a closure, it *holds* its keys, and their writers wait on their own
-//! threads for up to [`HOLD_MAX`]. Their calls have not returned yet, so no write loses its place in the order.
+//! threads, for [`HOLD_MAX`] or [`DRAIN_HOLD_MAX`] at most. Their calls have not returned yet, so no write loses its place in the order.
 
 mod link;
 mod pacer;
@@ -27,9 +27,7 @@ mod tests;
 mod turns;
 
 use std::collections::BTreeMap;
-use std::collections::hash_map::RandomState;
 use std::future::poll_fn;
-use std::hash::BuildHasher;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,11 +38,11 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::write_scope::may_change_content;
-use super::{Clock, Deadline, Engine, Pending, SubmitMode, TimerHandle, TimerThread};
+use super::{Clock, Deadline, Engine, Pending, SubmitMode, TimerHandle, TimerThread, ids};
 use crate::base::model::key::{self, Key};
 use crate::error::Error;
-use crate::state::tree::{AttributedTransaction, Command, OperationRef};
-use link::Link;
+use crate::state::tree::{AttributedTransaction, Command, Expect, OperationRef};
+use link::{Link, Sender};
 use pacer::Pacer;
 use turns::{TICK, Ticket, TurnQueues};
 
@@ -55,8 +53,13 @@ pub(crate) use prediction::Prediction;
 /// for decoding and for a busy machine.
 pub(crate) const HOLD_MAX: Duration = Duration::from_millis(5);
 
-/// A prediction replays the whole chain, under the lock. Further writes to contended keys wait until the chain is shorter.
+/// The same, for a closure that has to wait for the writes in flight first. It covers a few slow fsyncs.
+const DRAIN_HOLD_MAX: Duration = Duration::from_millis(25);
+
+/// A prediction replays the whole chain, under the lock, and the images of its links count against `queue_bytes`. Beyond these
+/// limits, closures wait, and plain writes are not predicted.
 const LINKS_MAX: usize = 512;
+const LINK_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
 pub(super) struct Pipeline {
@@ -72,6 +75,7 @@ struct PipelineState {
     turns: TurnQueues,
     /// The writes in flight, in the order of their submission.
     links: Vec<Arc<Link>>,
+    link_bytes: usize,
     /// With the number of `links` that it includes.
     prediction: Option<(Prediction, usize)>,
     /// Oldest first.
@@ -83,7 +87,7 @@ struct PipelineState {
 struct ContendedKey {
     key: Key,
     pacer: Pacer,
-    /// Whether a caller has needed a turn since the last tick.
+    /// Whether a write has conflicted, or has followed another in the chain, since the last tick.
     is_busy: bool,
 }
 
@@ -98,8 +102,10 @@ struct Hold {
 /// What has become of a closure's write.
 pub(crate) enum Commit {
     Sent(Pending<()>),
-    /// The write would conflict at this key, or other callers wait for it. It was not sent.
-    NeedsTurn(Key),
+    /// It was not sent, because a write in flight changes this key.
+    WouldConflict(Key),
+    /// It was not sent, because other callers wait for this key, or the store leaves the key to others for now.
+    MustQueue(Key),
 }
 
 /// A caller's place in the queue of a contended key. Dropping it lets the next caller go on.
@@ -112,12 +118,12 @@ pub(crate) struct Turn {
 impl Pipeline {
     /// Links a plain write if it changes a contended key. It waits first while a closure holds that key.
     #[inline]
-    pub(super) fn link_plain(&self, command: &Command) -> Option<LinkEnd> {
-        if self.is_active.load(Ordering::Acquire) { self.lock_and_link(command) } else { None }
+    pub(super) fn link_plain(&self, engine: &Engine, command: &Command) -> Option<LinkEnd> {
+        if self.is_active.load(Ordering::Acquire) { self.lock_and_link(engine, command) } else { None }
     }
 
     #[cold]
-    fn lock_and_link(&self, command: &Command) -> Option<LinkEnd> {
+    fn lock_and_link(&self, engine: &Engine, command: &Command) -> Option<LinkEnd> {
         let mut state = self.state.lock();
         let is_v3 = command.v3_action().is_some();
         let key = if is_v3 {
@@ -130,18 +136,16 @@ impl Pipeline {
 
         self.wait_for_holds(&mut state, command, None);
         state.settle();
-        if state.links.len() >= LINKS_MAX {
-            // A writer that never waits for its results is slowed down, so that the chain can drain.
-            self.hold_ended.wait_for(&mut state, HOLD_MAX);
-            state.settle();
-            if state.links.len() >= LINKS_MAX {
-                return None;
-            }
-        }
 
-        let transaction = (!is_v3).then(|| AttributedTransaction::from(command.clone()).transaction);
-        let (link, end) = Link::new(key, transaction, false);
-        state.links.push(link);
+        let is_predicted = !is_v3 && !engine.is_guarded(command);
+        let transaction = is_predicted.then(|| AttributedTransaction::from(command.clone()).transaction);
+        let (link, end) =
+            Link::new(key, transaction, Sender::Client { is_conditional: !command.checks().is_empty() });
+        state.remove_overwritten(&link);
+        if state.is_full() {
+            return None;
+        }
+        state.push(link);
         Some(end)
     }
 
@@ -176,7 +180,8 @@ impl Pipeline {
         deadline: Deadline,
     ) -> Commit {
         let submit_alone = |command| Commit::Sent(engine.submit_with(command, deadline, SubmitMode::Awaited));
-        if !self.is_active.load(Ordering::Acquire) {
+        // The check of a guard must not wait for the chain, because the chain may wait for that check.
+        if !self.is_active.load(Ordering::Acquire) || engine.is_inside_guarded_write() {
             return submit_alone(command);
         }
 
@@ -193,22 +198,27 @@ impl Pipeline {
 
         if turn.is_none() {
             if let Some(key) = state.turns.find_contended(written()) {
-                return Commit::NeedsTurn(key.clone());
+                return Commit::MustQueue(key.clone());
             }
-            if state.links.len() >= LINKS_MAX || state.pause_of(&key).is_some() {
-                return Commit::NeedsTurn(key);
+            if state.is_full() || state.pause_of(&key).is_some() {
+                return Commit::MustQueue(key);
             }
         }
 
         let transaction = command.transaction().expect("a closure writes a transaction").clone();
-        let (prediction, included) = state.predict(engine);
+        let mut prediction = state.predict(engine).clone();
         if let Err(key) = prediction.apply(transaction.clone()) {
-            drop(state);
-            return Commit::NeedsTurn(key);
+            return Commit::WouldConflict(key);
         }
-        *included += 1;
-        let (link, end) = Link::new(key, Some(transaction), true);
-        state.links.push(link);
+        if transaction.checks.iter().any(|check| matches!(check.expect, Expect::Content(_))) {
+            state.contended.entry(key.clone()).and_modify(|contended| contended.is_busy = true);
+        }
+        let transaction = (!engine.is_guarded(&command)).then_some(transaction);
+        let (link, end) = Link::new(key, transaction, Sender::Closure { has_turn: turn.is_some() });
+        if link.transaction.is_some() {
+            state.prediction = Some((prediction, state.links.len() + 1));
+        }
+        state.push(link);
 
         // The write is only queued under the lock, which keeps the order of the chain.
         let pending = engine.submit_link(command, end, deadline);
@@ -238,8 +248,12 @@ impl Pipeline {
         state.settle();
         let PipelineState { contended, turns, links, .. } = &mut *state;
         contended.retain(|key, contended| {
-            let has_callers =
-                || turns.has_queue(key) || links.iter().any(|link| link.is_own && link.key == *key);
+            let has_callers = || {
+                turns.has_queue(key)
+                    || links
+                        .iter()
+                        .any(|link| link.sender == Sender::Closure { has_turn: true } && link.key == *key)
+            };
             std::mem::take(&mut contended.is_busy) || has_callers()
         });
 
@@ -248,6 +262,7 @@ impl Pipeline {
         state.next_tick = None;
         if state.contended.is_empty() {
             state.links.clear();
+            state.link_bytes = 0;
             self.is_active.store(false, Ordering::Release);
         } else {
             self.ensure_tick(&mut state, timers)
@@ -268,17 +283,36 @@ impl PipelineState {
         self.contended.get(key)?.pacer.pause(Clock::instant)
     }
 
+    fn is_full(&self) -> bool {
+        self.links.len() >= LINKS_MAX || self.link_bytes >= LINK_BYTES_MAX
+    }
+
+    fn push(&mut self, link: Arc<Link>) {
+        self.link_bytes += link.bytes;
+        self.links.push(link);
+    }
+
+    /// Removes an earlier set of the file that `link` sets, unless another kind of write lies between them. A writer that never
+    /// waits for its results would otherwise fill the chain.
+    fn remove_overwritten(&mut self, link: &Link) {
+        let Some(key) = link.key_of_plain_set() else { return };
+        let mut last_sets = self.links.iter().rev().map_while(|earlier| earlier.key_of_plain_set());
+        if let Some(distance) = last_sets.position(|earlier| earlier == key) {
+            self.link_bytes -= self.links.remove(self.links.len() - 1 - distance).bytes;
+            self.prediction = None;
+        }
+    }
+
     /// Removes the links that have a result.
     fn settle(&mut self) {
         let count = self.links.len();
         self.links.retain(|link| {
             let Some(trip) = link.trip() else { return true };
-            match self.contended.get_mut(&link.key) {
-                Some(contended) if link.is_own => contended.pacer.note_own(trip),
-                Some(contended)
-                    if link.transaction.as_ref().is_some_and(|write| !write.checks.is_empty()) =>
-                {
-                    contended.pacer.note_client(trip);
+            self.link_bytes -= link.bytes;
+            match (self.contended.get_mut(&link.key), link.sender) {
+                (Some(contended), Sender::Closure { .. }) => contended.pacer.note_own(trip),
+                (Some(contended), Sender::Client { is_conditional: true }) => {
+                    contended.pacer.note_client(trip)
                 }
                 _ => {}
             }
@@ -289,8 +323,8 @@ impl PipelineState {
         }
     }
 
-    /// Returns the prediction for the current tree and all links, and the number of links. Call [`PipelineState::settle`] first.
-    fn predict(&mut self, engine: &Engine) -> (&mut Prediction, &mut usize) {
+    /// Returns the prediction for the current tree and all links. Call [`PipelineState::settle`] first.
+    fn predict(&mut self, engine: &Engine) -> &Prediction {
         let tree = engine.tree();
         self.prediction.take_if(|(prediction, _)| prediction.committed_index() != tree.index());
         let (prediction, included) = self.prediction.get_or_insert_with(|| (Prediction::of(&tree), 0));
@@ -301,23 +335,25 @@ impl PipelineState {
             _ = prediction.apply(transaction);
         }
         *included = self.links.len();
-        (prediction, included)
+        prediction
     }
 }
 
 impl Turn {
-    /// Marks `key` as contended, and waits until it is this caller's turn, and the chain may grow.
-    pub(crate) async fn take(engine: &Engine, key: Key, deadline: Deadline) -> Result<Self, Error> {
+    /// Waits until it is this caller's turn at `key`, and the chain may grow. If the caller `has_conflicted`, the key stays contended.
+    pub(crate) async fn take(
+        engine: &Engine,
+        key: Key,
+        has_conflicted: bool,
+        deadline: Deadline,
+    ) -> Result<Self, Error> {
         let mut turn = Self { pipeline: Arc::clone(engine.pipeline()), key, ticket: Ticket::default() };
-        poll_fn(|context| turn.poll_first(engine, deadline, context.waker())).await?;
+        poll_fn(|context| turn.poll_first(engine, has_conflicted, deadline, context.waker())).await?;
         loop {
             let (pause, oldest) = {
                 let mut state = turn.pipeline.state.lock();
                 state.settle();
-                (
-                    state.pause_of(&turn.key),
-                    state.links.first().filter(|_| state.links.len() >= LINKS_MAX).cloned(),
-                )
+                (state.pause_of(&turn.key), state.links.first().filter(|_| state.is_full()).cloned())
             };
             match (pause, oldest) {
                 (Some(end), _) => engine.timers().sleep(Clock::until(end)).await?,
@@ -328,7 +364,13 @@ impl Turn {
         }
     }
 
-    fn poll_first(&mut self, engine: &Engine, deadline: Deadline, waker: &Waker) -> Poll<Result<(), Error>> {
+    fn poll_first(
+        &mut self,
+        engine: &Engine,
+        has_conflicted: bool,
+        deadline: Deadline,
+        waker: &Waker,
+    ) -> Poll<Result<(), Error>> {
         engine.check_deadline(deadline)?;
         let mut state = self.pipeline.state.lock();
         // Without a timer, a stalled caller would block the others forever.
@@ -337,10 +379,10 @@ impl Turn {
         let has_waves = engine.is_member() || engine.is_mirror();
         let new_key = || ContendedKey {
             key: self.key.clone(),
-            pacer: Pacer::new(has_waves, RandomState::new().hash_one(0)),
+            pacer: Pacer::new(has_waves, ids::random()),
             is_busy: true,
         };
-        state.contended.entry(self.key.clone()).or_insert_with(new_key).is_busy = true;
+        state.contended.entry(self.key.clone()).or_insert_with(new_key).is_busy |= has_conflicted;
         self.pipeline.is_active.store(true, Ordering::Release);
 
         let is_first = state.turns.enter(&self.key, &mut self.ticket, deadline, waker);
@@ -349,9 +391,16 @@ impl Turn {
 
     /// Keeps other threads from writing `keys` until the turn ends, but for no longer than [`HOLD_MAX`] from now.
     pub(crate) fn hold(&self, keys: &[Key]) {
+        self.hold_for(keys, HOLD_MAX);
+    }
+
+    fn hold_for(&self, keys: &[Key], limit: Duration) {
+        if keys.is_empty() {
+            return;
+        }
         let mut state = self.pipeline.state.lock();
         state.holds.retain(|hold| hold.ticket != self.ticket);
-        let (until, thread) = (Clock::deadline(HOLD_MAX), thread::current().id());
+        let (until, thread) = (Clock::deadline(limit), thread::current().id());
         state.holds.push(Hold { ticket: self.ticket, keys: keys.to_vec(), until, thread });
     }
 
@@ -359,17 +408,28 @@ impl Turn {
     pub(crate) fn predict(&self, engine: &Engine) -> Prediction {
         let mut state = self.pipeline.state.lock();
         state.settle();
-        state.predict(engine).0.clone()
+        state.predict(engine).clone()
     }
 
-    /// Whether a write is in flight whose effect is not predicted.
-    pub(crate) fn has_opaque_link(&self) -> bool {
-        self.pipeline.state.lock().links.iter().any(|link| link.transaction.is_none())
+    /// Whether a write of this turn's key or of `held` is in flight whose effect is not predicted.
+    pub(crate) fn has_opaque_link(&self, held: &[Key]) -> bool {
+        let state = self.pipeline.state.lock();
+        state
+            .links
+            .iter()
+            .any(|link| link.transaction.is_none() && link.trip().is_none() && self.concerns(link, held))
     }
 
-    /// Waits until the writes that are in flight now have a result.
-    pub(crate) async fn drain(&self) {
-        let links = self.pipeline.state.lock().links.clone();
+    fn concerns(&self, link: &Link, held: &[Key]) -> bool {
+        held.iter().chain([&self.key]).any(|key| key.is_nested_with(&link.key))
+    }
+
+    /// Holds the keys `held`, and waits for the results of the writes to them, and to this turn's key, that are in flight.
+    pub(crate) async fn drain(&self, held: &[Key]) {
+        self.hold_for(held, DRAIN_HOLD_MAX);
+        let links = Vec::from_iter(
+            self.pipeline.state.lock().links.iter().filter(|link| self.concerns(link, held)).cloned(),
+        );
         for link in links.iter().rev() {
             poll_fn(|context| link.poll_end(context.waker())).await;
         }

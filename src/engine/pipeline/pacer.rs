@@ -33,6 +33,8 @@ pub(super) struct Trip {
     pub(super) sent: Instant,
     pub(super) done: Instant,
     pub(super) has_conflicted: bool,
+    /// Whether it has read the predicted result of another write.
+    pub(super) is_chained: bool,
 }
 
 pub(super) struct Pacer {
@@ -72,7 +74,7 @@ impl Pacer {
     }
 
     /// Notes the result of a closure's write.
-    pub(super) fn note_own(&mut self, Trip { sent, done, has_conflicted }: Trip) {
+    pub(super) fn note_own(&mut self, Trip { sent, done, has_conflicted, is_chained }: Trip) {
         if self.wave_end.is_none_or(|end| sent >= end) {
             self.wave_end = Some(done);
             let latest = done - sent;
@@ -80,7 +82,8 @@ impl Pacer {
                 if self.round_trip.is_zero() { latest } else { (3 * self.round_trip + latest) / 4 };
             self.wave_pause = self.pause_after_wave(has_conflicted).min(PAUSE_MAX);
         }
-        if self.has_waves {
+        // Writes that wait for each other leave gaps by themselves.
+        if self.has_waves && (is_chained || self.courtesy > 0) {
             self.resumes_at = self.resumes_at.max(Some(done + self.wave_pause));
         }
     }

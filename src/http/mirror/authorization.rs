@@ -9,7 +9,7 @@ use crate::compat::key_encoding;
 use crate::engine::mirror::protocol::{MirrorCall, Prefixes};
 use crate::error::{Error, excerpt};
 use crate::http::auth::{Access, EffectivePermissions};
-use crate::state::tree::{Check, Command, Operation, OperationRef, PutMode};
+use crate::state::tree::{Check, Command, Expect, Operation, OperationRef, PutMode};
 use crate::store::Store;
 
 /// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
@@ -115,7 +115,8 @@ fn check_condition(permissions: &EffectivePermissions, Check { key, expect }: &C
         });
     }
     let check = |is_write| check_key(permissions, key, Access::new(is_write, is_recursive));
-    check(true).or_else(|_| check(false))
+    // An image would let a user who may only write test guesses of all values below its key.
+    if matches!(expect, Expect::Content(_)) { check(false) } else { check(true).or_else(|_| check(false)) }
 }
 
 /// Checks that the user has `access` to `key`.
@@ -305,10 +306,17 @@ mod tests {
                 purpose: Purpose::Edit,
             }))
         };
-        let kinds: [(&dyn Fn(&'static str) -> MirrorCall, _); 8] = [
+        let has_content = |path| {
+            let dir = crate::base::node::Node::directory(key(path), Index::default(), Index::default(), None);
+            let image = crate::state::tree::ContentImage::of(&dir, usize::MAX).unwrap();
+            let checks = vec![Check { key: key(path), expect: Expect::Content(image) }];
+            MirrorCall::Write(Command::Transaction(Transaction { checks, ..Transaction::default() }))
+        };
+        let kinds: [(&dyn Fn(&'static str) -> MirrorCall, _); 9] = [
             (&write, ["/app", "/exact", "/write"].as_slice()),
             (&remove_all, &["/app", "/write"]),
             (&unchanged, &["/app", "/read", "/write"]),
+            (&has_content, &["/app", "/read"]),
             (&|path| MirrorCall::Node(key(path)), &["/app", "/exact", "/read"]),
             (&|path| MirrorCall::Revert(key(path), Index::new(1), String::new()), &["/app"]),
             (&|path| MirrorCall::Members(key(path)), &["/app", "/read"]),

@@ -41,6 +41,31 @@ impl ContentImage {
         self.0.len()
     }
 
+    /// Whether the image has a value for the top key itself, as etcd's v3 API sees it: that of a file, or a directory's own value.
+    #[cfg(feature = "http")]
+    pub(crate) fn has_value_at_top(&self) -> bool {
+        let mut rest = &self.0[..];
+        let mut next_node = || {
+            let is_dir = rest.split_off_first()? & 1 == 1;
+            let number =
+                |rest: &mut &[u8]| Some(u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) as usize);
+            let name_len = number(&mut rest)?;
+            let name = rest.split_off(..name_len)?;
+            let len = number(&mut rest)?;
+            Some((name, if is_dir { Some(len) } else { rest.split_off(..len).map(|_| None)? }))
+        };
+
+        let Some((_, Some(_))) = next_node() else { return true };
+        let mut deeper_nodes = 0_usize;
+        while let Some((name, children)) = next_node() {
+            if deeper_nodes == 0 && name == super::v3::OWN_VALUE.as_bytes() {
+                return true;
+            }
+            deeper_nodes = deeper_nodes.saturating_sub(1).saturating_add(children.unwrap_or(0));
+        }
+        false
+    }
+
     pub(super) fn matches(&self, top: &Node) -> bool {
         Self::of(top, self.bytes()).as_ref() == Some(self)
     }
@@ -61,6 +86,22 @@ mod tests {
 
     use super::*;
     use crate::store::{Store, Transaction};
+
+    #[cfg(feature = "http")]
+    #[test]
+    fn only_a_file_or_an_own_value_is_a_value_at_the_top() {
+        for (keys, expected) in
+            [(&["/a"][..], true), (&["/a/B/_%value", "/a/c"], false), (&["/a/B/c/d", "/a/_%value"], true)]
+        {
+            let store = Store::in_memory();
+            keys.iter().for_each(|key| drop(store.set(key, "x").unwrap()));
+            assert_eq!(
+                ContentImage::of(&store.get("/a").unwrap(), 999).unwrap().has_value_at_top(),
+                expected,
+                "{keys:?}"
+            );
+        }
+    }
 
     #[test]
     fn an_image_shows_each_difference_except_the_indexes() {

@@ -143,12 +143,10 @@ impl TableTransaction {
         range: impl RangeBounds<&'a str>,
     ) -> Result<TableIter<T>, Error> {
         self.check_store(&table.store)?;
-        TableIter::new(
-            EntryReader::of(table),
-            if_found(self.view.get(&table.dir))?,
-            self.view.index(),
-            &range,
-        )
+
+        // No condition would confirm a prediction.
+        let view = if self.view.is_predicted() { &self.store.view() } else { &self.view };
+        TableIter::new(EntryReader::of(table), if_found(view.get(&table.dir))?, view.index(), &range)
     }
 
     /// Like [`Table::insert`], but does not make an entry permanent by accident.

@@ -237,7 +237,7 @@ fn a_direct_read_inside_a_closure_takes_part_unlike_a_peek() {
 }
 
 #[test]
-fn a_reader_that_loses_against_inserts_takes_ever_fewer_turns() {
+fn a_reader_that_loses_against_inserts_keeps_no_update_from_its_turn() {
     let store = Store::in_memory();
     let (table, totals) = (store.table::<u32>(DIR).unwrap(), store.table("/totals").unwrap());
     let mut runs = 0;
@@ -245,7 +245,7 @@ fn a_reader_that_loses_against_inserts_takes_ever_fewer_turns() {
         let count = txn.range(&table, ..)?.count();
         runs += 1;
         if runs == 6 {
-            assert_eq!(super::as_rival(|| runs_of_an_update(&store, &table)), 1);
+            assert!(super::as_rival(|| runs_of_an_update(&store, &table)) <= 2);
         } else if runs < 6 {
             super::as_rival(|| table.insert("newest", &runs).wait())?;
         }

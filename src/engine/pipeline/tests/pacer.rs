@@ -46,7 +46,12 @@ fn shares(seed: u64, distances: &[u32], has_waves: bool) -> Vec<f64> {
                     commits.extend(wave.is_won.filter(|is_won| *is_won).map(|_| now + COMMIT_STEPS));
                 }
                 Some(Wave { sent, arrives, is_won: Some(is_won), .. }) => {
-                    let trip = Trip { sent: time(*sent), done: time(now), has_conflicted: !*is_won };
+                    let trip = Trip {
+                        sent: time(*sent),
+                        done: time(now),
+                        has_conflicted: !*is_won,
+                        is_chained: true,
+                    };
                     if now == *arrives + COMMIT_STEPS && store > 0 && !has_waves {
                         pacers[0].note_client(trip);
                     }
@@ -91,8 +96,21 @@ fn a_client_that_always_conflicts_stops_a_store_for_half_of_the_time_at_most() {
     let mut pacer = Pacer::new(false, 0);
     let is_paused = |step: &u32| {
         let now = start + Duration::from_micros(100) * *step;
-        pacer.note_client(Trip { sent: now, done: now, has_conflicted: true });
+        pacer.note_client(Trip { sent: now, done: now, has_conflicted: true, is_chained: false });
         pacer.pause(|| now).is_some()
     };
     assert!((0..100_000).filter(is_paused).count() < 53_000);
+}
+
+#[test]
+fn a_lone_caller_stops_pausing_soon_after_a_conflict() {
+    let start = Clock::instant();
+    let mut pacer = Pacer::new(true, 0);
+    let is_paused = |call: &u32| {
+        let sent = start + Duration::from_secs(1) * *call;
+        let done = sent + Duration::from_millis(1);
+        pacer.note_own(Trip { sent, done, has_conflicted: *call == 0, is_chained: false });
+        pacer.pause(|| done).is_some()
+    };
+    assert!((0..1_000).filter(is_paused).count() < 30);
 }

@@ -152,9 +152,10 @@ fn sets_untyped_values_and_changing_defaults_can_be_edited() {
 fn a_panic_in_an_edit_reaches_only_its_caller() {
     let store = any_store();
     let app = store.settings::<BTreeMap<String, u32>>("/app").guard().start().wait().unwrap();
-    let (caller, rival, tries) = (std::thread::current().id(), store.clone(), AtomicU32::new(0));
+    let (rival, tries) = (store.clone(), AtomicU32::new(0));
     let update = app.update(move |app| {
-        assert!(std::thread::current().id() == caller, "on purpose");
+        // By then the update has a turn, and holds its directory.
+        assert!(tries.load(Ordering::Relaxed) < 3, "on purpose");
         rival.set("/app/other", tries.fetch_add(1, Ordering::Relaxed)).unwrap();
         app.insert("rate".to_owned(), 2);
     });
