@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smol_str::{SmolStr, SmolStrBuilder};
+use smol_str::SmolStr;
 
 /// Path of a node, such as `/a/b`. The root is `/`. A key is always valid, and cloning it is cheap.
 ///
@@ -51,6 +51,9 @@ enum KeyText {
 /// A parent key only shares the memory of its child's key if it is at least this long. Shorter keys are
 /// copied, because the copy is smaller than the node that it belongs to anyway.
 pub(crate) const SHARED_BYTES_MIN: usize = 128;
+
+/// [`Key::join`] builds a key up to this length on the stack. Such a key cannot have too many parts.
+const JOINED_BYTES_MAX: usize = 256;
 
 /// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
 pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
@@ -177,11 +180,14 @@ impl Key {
             return Err(KeyError::EmptyPart);
         }
         let parent_path = if self.is_root() { "" } else { self.as_str() };
-        // The usual case needs no check of the whole path. Each part takes at least two bytes.
-        if is_valid_name(name) && parent_path.len() < KEY_PARTS_MAX {
-            let mut path = SmolStrBuilder::new();
-            [parent_path, "/", name].into_iter().for_each(|part| path.push_str(part));
-            return Ok(Self(KeyText::Own(path.finish())));
+        // The usual case needs no check of the whole path, and no temporary string.
+        let mut buffer = [b'/'; JOINED_BYTES_MAX];
+        if is_valid_name(name)
+            && let Some(path) = buffer.get_mut(..parent_path.len() + 1 + name.len())
+        {
+            path[..parent_path.len()].copy_from_slice(parent_path.as_bytes());
+            path[parent_path.len() + 1..].copy_from_slice(name.as_bytes());
+            return Ok(Self::copy_of(str::from_utf8(path).expect("both parts are text")));
         }
         Self::parse(&[parent_path, "/", name].concat())
     }
@@ -213,6 +219,35 @@ impl Key {
     /// Whether this key is `other` itself, below it or above it.
     pub(crate) fn is_nested_with(&self, other: &Self) -> bool {
         self.is_within(other) || other.is_below(self)
+    }
+}
+
+/// The name of a key that is created in order: its index, padded with zeros.
+pub(crate) struct InOrderName([u8; Self::DIGITS]);
+
+impl InOrderName {
+    /// Enough for any `u64`.
+    pub(crate) const DIGITS: usize = 20;
+
+    /// Equals `format!("{number:020}")`, which is measurable in each lookup of a queue's task.
+    pub(crate) fn of(mut number: u64) -> Self {
+        let mut digits = [b'0'; Self::DIGITS];
+        for digit in digits.iter_mut().rev() {
+            if number == 0 {
+                break;
+            }
+            *digit += (number % 10) as u8;
+            number /= 10;
+        }
+        Self(digits)
+    }
+}
+
+impl Deref for InOrderName {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        str::from_utf8(&self.0).expect("digits are text")
     }
 }
 
@@ -491,6 +526,23 @@ mod tests {
                         assert_eq!(last_slash(&path), path.rfind('/'), "{path}");
                     }
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_in_order_has_twenty_digits() {
+        for number in [0, 7, 10, 1_000_200, u64::MAX] {
+            assert_eq!(*InOrderName::of(number), format!("{number:020}"));
+        }
+    }
+
+    #[test]
+    fn a_joined_key_of_any_length_equals_a_parsed_one() {
+        for length in 1..JOINED_BYTES_MAX {
+            let name = "ä".repeat(length);
+            for dir in ["/", "/a/", "/ab/"] {
+                assert_eq!(Key::parse(dir).unwrap().join(&name), Key::parse(&[dir, &name].concat()));
             }
         }
     }

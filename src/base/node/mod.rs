@@ -177,7 +177,7 @@ impl Node {
     pub(crate) fn prefetch(&self) {
         black_box((
             Arc::strong_count(&self.0),
-            self.key().len(),
+            self.key().as_bytes().first().copied(),
             self.lease(),
             self.value().first().copied(),
         ));
@@ -382,20 +382,16 @@ impl Node {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn descendants(&self) -> impl Iterator<Item = &Self> {
-        Descendants { stack: vec![self.boxed_children(false)], include_hidden: false }
+        Descendants { current: self.all_children(), above: Vec::new(), include_hidden: false }
     }
 
     /// Iterates over everything below a directory like [`Node::descendants`], but includes hidden nodes.
     pub fn descendants_with_hidden(&self) -> impl Iterator<Item = &Self> {
-        Descendants { stack: vec![self.boxed_children(true)], include_hidden: true }
+        Descendants { current: self.all_children(), above: Vec::new(), include_hidden: true }
     }
 
-    fn boxed_children(&self, include_hidden: bool) -> Box<dyn Iterator<Item = &Self> + Send + '_> {
-        if include_hidden {
-            Box::new(self.entries().into_iter().flat_map(Children::iter))
-        } else {
-            Box::new(self.children())
-        }
+    fn all_children(&self) -> ChildIter<'_, Self> {
+        self.entries().map_or_else(ChildIter::empty, Children::iter)
     }
 }
 
@@ -413,7 +409,9 @@ impl WeakNode {
 /// A pre-order iterator over the nodes below a directory. It keeps its own stack instead of recursing, so
 /// that a deep tree cannot overflow the thread's stack.
 struct Descendants<'a> {
-    stack: Vec<Box<dyn Iterator<Item = &'a Node> + Send + 'a>>,
+    current: ChildIter<'a, Node>,
+    /// The rest of each directory above the current one. A flat directory needs no allocation.
+    above: Vec<ChildIter<'a, Node>>,
     include_hidden: bool,
 }
 
@@ -421,20 +419,18 @@ impl<'a> Iterator for Descendants<'a> {
     type Item = &'a Node;
 
     fn next(&mut self) -> Option<&'a Node> {
-        while let Some(level) = self.stack.last_mut() {
-            match level.next() {
-                Some(node) => {
-                    if node.is_dir() {
-                        self.stack.push(node.boxed_children(self.include_hidden));
-                    }
-                    return Some(node);
+        loop {
+            let Some(node) = self.current.next() else {
+                self.current = self.above.pop()?;
+                continue;
+            };
+            if self.include_hidden || !node.is_hidden() {
+                if let Some(children) = node.entries() {
+                    self.above.push(std::mem::replace(&mut self.current, children.iter()));
                 }
-                None => {
-                    self.stack.pop();
-                }
+                return Some(node);
             }
         }
-        None
     }
 }
 
@@ -442,6 +438,11 @@ impl Named for Node {
     #[inline]
     fn name(&self) -> &str {
         Self::name(self)
+    }
+
+    #[inline]
+    fn is_same(&self, other: &Self) -> bool {
+        Self::is_same(self, other)
     }
 
     #[inline]

@@ -590,7 +590,7 @@ impl Tree {
 /// [`TreeError::KeyNotFound`] or [`TreeError::NotADirectory`], with the key at which the lookup failed.
 pub fn find<'a>(root: &'a Node, path: &str, index: Index) -> Result<&'a Node, TreeError> {
     nodes::find(root, path).map_err(|end| match end {
-        LookupError::Missing(key) => TreeError::KeyNotFound { key, index },
+        LookupError::Missing(len) => TreeError::KeyNotFound { key: Key::from_canonical(&path[..len]), index },
         LookupError::File(key) => TreeError::NotADirectory { key, index },
     })
 }

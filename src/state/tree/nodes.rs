@@ -39,8 +39,8 @@ pub(super) enum NodeChange {
 /// The reason why no node was found at a path.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LookupError {
-    /// The first node on the path that does not exist.
-    Missing(Key),
+    /// The first node on the path that does not exist has a key of this length. Most callers need no copy of that key.
+    Missing(usize),
     /// The node at this key is a file, but the path continues below it.
     File(Key),
 }
@@ -224,7 +224,7 @@ pub(super) fn find<'a>(root: &'a Node, path: &str) -> Result<&'a Node, LookupErr
     let mut node = root;
     for (path, name) in key::prefixes(path) {
         let Some(children) = node.entries() else { return Err(LookupError::File(node.key().clone())) };
-        node = children.get(name).ok_or_else(|| LookupError::Missing(Key::from_canonical(path)))?;
+        node = children.get(name).ok_or(LookupError::Missing(path.len()))?;
     }
     Ok(node)
 }

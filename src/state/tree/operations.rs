@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::nodes::{LookupError, find};
 use super::{
     Condition, CreateInOrder, Delete, Effect, Facts, Mismatch, PutCommand, PutMode, Tree, TreeError, Value,
     facts, unstated,
 };
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
-use crate::base::model::key::Key;
+use crate::base::model::key::{InOrderName, Key};
 use crate::base::node::{Node, NodeMetadata};
 
 /// Node to be created.
@@ -94,7 +95,7 @@ impl Tree {
     }
 
     pub(super) fn create_in_order(&mut self, create: CreateInOrder) -> Result<Effect, TreeError> {
-        let Ok(key) = create.directory.join(&format!("{:020}", self.index.next().get())) else {
+        let Ok(key) = create.directory.join(&InOrderName::of(self.index.next().get())) else {
             return Err(TreeError::TooDeep { key: create.directory, index: self.index });
         };
         let deadline = self.deadline(create.ttl_ms);
@@ -183,10 +184,10 @@ impl Tree {
         if key.is_root() {
             return Err(TreeError::RootReadOnly { index: self.index });
         }
-        match self.get(key) {
+        match self.file(key).map_or_else(|| find(self.root(), key), Ok) {
             Ok(node) => Ok(Some(node.clone())),
-            Err(TreeError::KeyNotFound { .. }) => Ok(None),
-            Err(refused) => Err(refused),
+            Err(LookupError::Missing(_)) => Ok(None),
+            Err(LookupError::File(key)) => Err(TreeError::NotADirectory { key, index: self.index }),
         }
     }
 

@@ -36,7 +36,7 @@ enum DiffStep {
     Yield(Sides),
     /// Descends into the next page of the selected sides.
     Enter(Sides),
-    /// Skips a page that both maps share.
+    /// Skips a page or a child that both maps share.
     SkipBoth,
 }
 
@@ -93,6 +93,7 @@ fn next_step<T: Named + Clone>(
         (None, Some(Child(_))) => DiffStep::Yield(Sides::Right),
         (Some(Page(..)), None) => DiffStep::Enter(Sides::Left),
         (None, Some(Page(..))) => DiffStep::Enter(Sides::Right),
+        (Some(Child(left)), Some(Child(right))) if left.is_same(right) => DiffStep::SkipBoth,
         (Some(Child(left)), Some(Child(right))) => match left.name().cmp(right.name()) {
             Ordering::Less => DiffStep::Yield(Sides::Left),
             Ordering::Equal => DiffStep::Yield(Sides::Both),
