@@ -26,7 +26,7 @@ const SHARE_DIVISOR: usize = 10;
 const BUDGET_MIN: usize = 100;
 
 /// A key with fewer edits is no place of its own, but counts for the directory above it. So thousands of child tables
-/// are one place. A large edit counts as several.
+/// are one place. A large edit counts as several, but only with its changes in that place.
 const PLACE_EDITS_MIN: usize = 16;
 
 /// A busy place keeps its newest edits up to this fraction of the budget, because it may be quiet from now on.
@@ -94,6 +94,11 @@ impl Budget {
 
     fn cost(self, record: &EditRecord) -> usize {
         1 + record.bytes / self.bytes_per_edit
+    }
+
+    /// Returns the cost of some `changes` of `record`. With the whole cost, each key of a large edit would look busy.
+    fn cost_of_part(self, record: &EditRecord, changes: usize) -> usize {
+        1 + record.bytes / record.change_count() * changes / self.bytes_per_edit
     }
 }
 
@@ -169,13 +174,14 @@ impl Lane {
     fn drop_oldest(&mut self, limits: EditLimits) {
         let dropped = self.recent.pop_front().expect("an empty lane fits all limits");
         self.recent_bytes -= dropped.bytes;
-        self.last_dropped = dropped.index;
+        let previous = std::mem::replace(&mut self.last_dropped, dropped.index);
 
         // Now and then, load the records that will be dropped next into the CPU cache, so that their cache misses overlap.
-        if dropped.index.get().is_multiple_of(PREFETCH_BATCH_SIZE as u64) {
-            for record in self.recent.iter().take(PREFETCH_BATCH_SIZE) {
-                record.first_change().prefetch();
-            }
+        let batch = |index: Index| index.get() / PREFETCH_BATCH_SIZE as u64;
+        if batch(dropped.index) != batch(previous) {
+            let end = dropped.index.get() + PREFETCH_BATCH_SIZE as u64;
+            let next = self.recent.iter().take_while(|record| record.index.get() <= end);
+            next.for_each(EditRecord::prefetch);
         }
         if dropped.has_change(|change| !self.gaps.covers(change, dropped.index)) {
             self.spare(dropped);
@@ -290,7 +296,7 @@ fn group_by_place<'a>(
     let mut costs: HashMap<Place<'a>, usize> = HashMap::default();
     costs.reserve(records.len());
     for (position, place) in changes() {
-        *costs.entry(place).or_default() += budget.cost(records[position]);
+        *costs.entry(place).or_default() += budget.cost_of_part(records[position], 1);
     }
     let mut unordered: HashMap<Place<'a>, Vec<usize>> = HashMap::default();
     for (position, place) in changes() {
@@ -303,12 +309,17 @@ fn group_by_place<'a>(
 
     let mut places = Vec::new();
     while let Some((place, mut members)) = open.pop_last() {
-        sort::by_key(&mut members, |position| *position);
-        members.dedup();
-        let edits: usize = members.iter().map(|&position| budget.cost(records[position])).sum();
-        match place.wider(lane) {
-            Some(wider) if edits < PLACE_EDITS_MIN => open.entry(wider).or_default().extend(members),
-            _ => places.push((place, members)),
+        // A position occurs once for each change of its record.
+        if !members.is_sorted() {
+            sort::by_key(&mut members, |position| *position);
+        }
+        let parts = members.chunk_by(|one, other| one == other);
+        let edits: usize = parts.map(|part| budget.cost_of_part(records[part[0]], part.len())).sum();
+        if let Some(wider) = place.wider(lane).filter(|_| edits < PLACE_EDITS_MIN) {
+            open.entry(wider).or_default().extend(members);
+        } else {
+            members.dedup();
+            places.push((place, members));
         }
     }
     places

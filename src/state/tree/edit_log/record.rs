@@ -107,6 +107,13 @@ impl EditRecord {
     /// Gives all changes in a queue the kind of its ticket. The fields of an imported task, and the marks of secrets, do
     /// not record that role.
     fn find_fields_of_tasks(&mut self) {
+        let may_be_field = |change: &RecordedChange| {
+            change.kind != ChangeKind::InQueue && possible_queues(change.effect.change.key()).next().is_some()
+        };
+        if !self.has_change(may_be_field) {
+            return;
+        }
+
         let in_queues = self.changes().filter(|change| change.kind == ChangeKind::InQueue);
         let queues: BTreeSet<String> = in_queues
             .flat_map(|change| possible_queues(change.effect.change.key()))
@@ -116,6 +123,19 @@ impl EditRecord {
             if possible_queues(change.effect.change.key()).any(|queue| queues.contains(queue)) {
                 change.kind = ChangeKind::InQueue;
             }
+        }
+    }
+
+    pub(super) fn change_count(&self) -> usize {
+        1 + self.rest.len()
+    }
+
+    /// Loads the changes into the CPU cache, so that dropping the record soon afterwards is faster.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.first.effect.change.prefetch();
+        for change in &self.rest {
+            change.effect.change.prefetch();
         }
     }
 
