@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Loss;
 use super::ledger::{self, LeaseKind, LeaseStatus, Target};
-use super::renewer::{LeaseListener, RenewerHandle};
+use super::renewer::{CallFuture, LeaseListener, RenewerHandle};
 use super::service::{self, StoreBackend};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -96,10 +96,15 @@ impl Lease {
         Ok(self.0.handle()?.put(target, value).await?.expect("a put makes a change"))
     }
 
-    /// Adds the conditions and operations of `claim` to the next put.
-    pub(super) fn attach(&self, claim: Transaction) -> Result<(), Error> {
-        self.0.handle()?.attach(claim);
-        Ok(())
+    /// Starts the write of a worker's key, together with the conditions and operations of `claim`.
+    pub(super) fn join(
+        &self,
+        target: Target,
+        value: Vec<u8>,
+        claim: Transaction,
+    ) -> Result<CallFuture<StoreBackend>, Error> {
+        self.check_write(&target, &value)?;
+        Ok(self.0.handle()?.join(target, value, claim))
     }
 
     /// Checks the key and value of a new registration, and writes them without waiting for the result.
@@ -217,6 +222,8 @@ impl LeaseOwner {
 impl Drop for LeaseOwner {
     fn drop(&mut self) {
         match self.handle() {
+            // Dropping the last handle releases the lease anyway.
+            Ok(handle) if Arc::strong_count(handle) == 1 => {}
             Ok(handle) => handle.release(),
             // In a forked child, leak the handle, because dropping it would release the parent's lease.
             Err(_) => std::mem::forget(Arc::clone(&self.handle)),

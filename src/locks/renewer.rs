@@ -8,13 +8,15 @@
 //! The wakers of callers are woken and dropped outside the mutex, because a waker may own a lease, and
 //! dropping a lease locks the mutex.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::thread::ThreadId;
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use super::ledger::{
     CallId, CallResult, Input, LeaseId, LeaseKind, LeaseStatus, Ledger, Now, Output, Target, Time, WriteId,
@@ -23,6 +25,9 @@ use super::ledger::{
 use super::sync_primitives::{Mutex, park, park_timeout};
 use crate::base::model::key::Key;
 use crate::state::tree::Transaction;
+
+/// Enough for the outputs of a step for one lease. A step for all leases can have thousands.
+const OUTPUTS_KEPT: usize = 8;
 
 /// The store that a renewer writes to. All methods but `start_writes` run under the renewer's mutex, so they must neither wait
 /// for a write nor call back into the renewer.
@@ -72,6 +77,8 @@ struct RenewerState<W> {
     thread: Waker,
     /// Wakers to wake when the mutex is released.
     to_wake: Vec<Waker>,
+    /// Empty between steps, and kept only for its allocation.
+    outputs: Vec<Output>,
     is_stopped: bool,
 }
 
@@ -87,12 +94,13 @@ impl<B: Backend> Renewer<B> {
             writes: Vec::new(),
             has_new_writes: false,
             wakes_at: None,
-            calls: HashMap::new(),
+            calls: HashMap::default(),
             listeners: BTreeMap::new(),
-            work_threads: HashMap::new(),
+            work_threads: HashMap::default(),
             last_id: 0,
             thread: Waker::noop().clone(),
             to_wake: Vec::new(),
+            outputs: Vec::new(),
             is_stopped: false,
         };
         Arc::new(Self { backend, state: Mutex::new(state) })
@@ -230,7 +238,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
     /// fed back in as a further step. Returns the clock reading that was used for the last step.
     fn step(&mut self, backend: &impl Backend<Write = W>, mut input: Input) -> Time {
         let mut responses = VecDeque::new();
-        let mut outputs = Vec::new();
+        let mut outputs = std::mem::take(&mut self.outputs);
         loop {
             let now = backend.now();
             let time = now.time;
@@ -251,7 +259,11 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
                     responses.push_back(response);
                 }
             }
-            let Some(response) = responses.pop_front() else { return time };
+            let Some(response) = responses.pop_front() else {
+                outputs.shrink_to(OUTPUTS_KEPT);
+                self.outputs = outputs;
+                return time;
+            };
             input = response;
         }
     }
@@ -308,9 +320,14 @@ impl<B: Backend> RenewerHandle<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
     }
 
-    /// See [`Input::Attach`].
-    pub(super) fn attach(&self, claim: Transaction) {
-        self.renewer.with_state(|state| state.step(&self.renewer.backend, Input::Attach(self.lease, claim)));
+    /// See [`Input::Join`].
+    pub(super) fn join(
+        self: &Arc<Self>,
+        target: Target,
+        value: Vec<u8>,
+        claim: Transaction,
+    ) -> CallFuture<B> {
+        self.call(|call| Input::Join(self.lease, call, target, value, claim))
     }
 
     /// Writes the key of a new registration. The background thread retries until the store accepts it.
@@ -379,14 +396,17 @@ impl<B: Backend> RenewerHandle<B> {
             let id = CallId(state.next_id());
             state.calls.insert(id, CallState::Waiting(None));
             state.step(&self.renewer.backend, input(id));
-            CallFuture { handle: Arc::clone(self), id }
+            CallFuture { handle: Arc::clone(self), id, is_done: false }
         })
     }
 }
 
 impl<B: Backend> Drop for RenewerHandle<B> {
     fn drop(&mut self) {
-        self.renewer.step(Input::Forget(self.lease));
+        self.renewer.with_state(|state| {
+            state.work_threads.remove(&self.lease);
+            state.step(&self.renewer.backend, Input::Forget(self.lease));
+        });
     }
 }
 
@@ -394,22 +414,33 @@ impl<B: Backend> Drop for RenewerHandle<B> {
 pub(super) struct CallFuture<B: Backend> {
     handle: Arc<RenewerHandle<B>>,
     id: CallId,
+    /// Whether the result was returned, so that nothing is left to cancel.
+    is_done: bool,
 }
 
 impl<B: Backend> Future for CallFuture<B> {
     type Output = CallResult;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CallResult> {
-        let waiting = CallState::Waiting(Some(context.waker().clone()));
-        match self.handle.renewer.with_state(|state| state.calls.insert(self.id, waiting)) {
-            Some(CallState::Done(result)) => Poll::Ready(result),
-            _ => Poll::Pending,
-        }
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CallResult> {
+        let waker = context.waker().clone();
+        let (former, _unused_waker) =
+            self.handle.renewer.with_state(|state| match state.calls.get(&self.id) {
+                Some(CallState::Waiting(_)) => {
+                    (state.calls.insert(self.id, CallState::Waiting(Some(waker))), None)
+                }
+                _ => (state.calls.remove(&self.id), Some(waker)),
+            });
+        let Some(CallState::Done(result)) = former else { return Poll::Pending };
+        self.is_done = true;
+        Poll::Ready(result)
     }
 }
 
 impl<B: Backend> Drop for CallFuture<B> {
     fn drop(&mut self) {
+        if self.is_done {
+            return;
+        }
         let RenewerHandle { renewer, lease } = &*self.handle;
 
         // The removed entry may contain a waker, which must be dropped outside the mutex.

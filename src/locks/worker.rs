@@ -39,8 +39,8 @@ impl Worker {
 
     /// Creates the contender, and then runs the operations of `claim`, in one write that has the conditions of `claim`.
     pub(crate) async fn join(&self, claim: Transaction) -> Result<Lock, Error> {
-        self.lease.attach(claim)?;
-        let change = self.lease.write(Target::InOrder(self.dir.clone()), self.value.clone()).await?;
+        let write = self.lease.join(Target::InOrder(self.dir.clone()), self.value.clone(), claim)?;
+        let change = write.await?.expect("a put makes a change");
         Ok(Lock::of_contender(self.lease.clone(), &change.node))
     }
 }

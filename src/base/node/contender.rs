@@ -1,6 +1,7 @@
 //! The stored form of a *contender*: the key that a process creates to hold a lock or to wait for it.
 
 use std::fmt;
+use std::io::Write;
 
 use crate::base::model::ids::Index;
 
@@ -18,7 +19,9 @@ pub(crate) enum LockMode {
 /// Encodes the value of the key that a process creates to queue for a lock. The random `id` lets the process
 /// find its key again if the response to its write is lost.
 pub(crate) fn encode_contender(mode: LockMode, id: u128, value: &[u8]) -> Vec<u8> {
-    let mut bytes = format!("{mode} {id:032x}\n").into_bytes();
+    const FIRST_LINE_BYTES_MAX: usize = 54;
+    let mut bytes = Vec::with_capacity(FIRST_LINE_BYTES_MAX + value.len());
+    writeln!(bytes, "{mode} {id:032x}").expect("a vector takes any bytes");
     bytes.extend_from_slice(value);
     bytes
 }

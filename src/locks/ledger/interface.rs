@@ -81,8 +81,8 @@ pub enum Input {
     Open(LeaseId, LeaseKind, Duration),
     /// Writes a key with this value, once the earlier puts of the lease are done.
     Put(LeaseId, CallId, Target, Vec<u8>),
-    /// Adds conditions and operations to the first put of a worker. They follow the put's own operation.
-    Attach(LeaseId, Transaction),
+    /// The only put of a worker. It has the conditions of the transaction, whose operations follow the put's own.
+    Join(LeaseId, CallId, Target, Vec<u8>, Transaction),
     /// Writes the key of a registration that was just opened, and retries until the store accepts it.
     Announce(LeaseId, Key, Vec<u8>),
     /// The caller of a put has stopped waiting. A put that was not sent yet is dropped.

@@ -82,7 +82,8 @@ const LOCK_DIRECTORIES_MAX: usize = 1_024;
 pub struct Ledger {
     /// The size of the largest transaction that the store accepts.
     transaction_bytes: usize,
-    leases: BTreeMap<LeaseId, TrackedLease>,
+    /// A lease is large, and the map moves its values at each removal.
+    leases: BTreeMap<LeaseId, Box<TrackedLease>>,
     /// The leases that were released, and whose keys are being deleted. Each is also still in `leases`.
     releases: BTreeMap<LeaseId, Release>,
     /// The writes that were sent to the store and have no response yet.
@@ -155,7 +156,7 @@ impl Ledger {
             Input::Response(write, response) => return self.handle_response(now, write, response, outputs),
             Input::Close => return self.close(now, outputs),
             Input::Open(lease, kind, ttl) => {
-                self.leases.insert(lease, TrackedLease::new(kind, ttl));
+                self.leases.insert(lease, Box::new(TrackedLease::new(kind, ttl)));
                 if self.is_closed {
                     self.lease_mut(lease).end(Loss::Closed);
                 }
@@ -165,7 +166,12 @@ impl Ledger {
                 self.lease_mut(lease).add_put(call, target, value, outputs);
                 lease
             }
-            Input::Attach(lease, claim) => return self.lease_mut(lease).attached = Some(claim),
+            Input::Join(lease, call, target, value, claim) => {
+                let tracked = self.lease_mut(lease);
+                tracked.attached = Some(claim);
+                tracked.add_put(call, target, value, outputs);
+                lease
+            }
             Input::Announce(lease, key, value) => {
                 if let Some(put) = self.lease_mut(lease).announce(key, value, now) {
                     self.send_alone(lease, put, outputs);
@@ -258,7 +264,7 @@ impl Ledger {
     fn tick(&mut self, now: &Now, outputs: &mut Vec<Output>) {
         let is_due = |tracked: &&TrackedLease| tracked.is_due(now.time) && tracked.can_batch_renewal();
         let due_ttls: HashSet<Duration> =
-            self.leases.values().filter(is_due).map(|tracked| tracked.ttl).collect();
+            self.leases.values().map(Box::as_ref).filter(is_due).map(|tracked| tracked.ttl).collect();
         let limit = self.transaction_bytes.min(RENEWAL_BATCH_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
         let leases: Vec<LeaseId> = self.leases.keys().copied().collect();
         let mut batch = RenewalBatch::default();
@@ -393,8 +399,9 @@ impl Ledger {
     /// The deletions are sent immediately, even if the lease still has a write in flight, so that they
     /// precede all later writes of this process.
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
-        self.lease_mut(lease).end(loss);
-        self.lease_mut(lease).is_working = false;
+        let tracked = self.lease_mut(lease);
+        tracked.end(loss);
+        tracked.is_working = false;
         if !self.is_released(lease) {
             self.releases.insert(lease, Release::default());
             self.delete_keys(now, lease, outputs);
@@ -449,12 +456,13 @@ impl Ledger {
     /// new key, schedules the next tick, and completes a release whose deletions are done.
     fn advance(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let limit = self.transaction_bytes;
-        self.lease_mut(lease).check_expiry(now.time);
-        if let Some(put) = self.lease_mut(lease).next_put(now, limit, outputs) {
+        let mut tracked = self.lease_mut(lease);
+        tracked.check_expiry(now.time);
+        if let Some(put) = tracked.next_put(now, limit, outputs) {
             self.send_alone(lease, put, outputs);
+            tracked = self.lease_mut(lease);
         }
 
-        let tracked = self.lease_mut(lease);
         if mem::take(&mut tracked.has_unreported_change) {
             outputs.push(Output::Changed(lease));
         }

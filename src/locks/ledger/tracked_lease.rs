@@ -80,7 +80,7 @@ pub(super) struct TrackedLease {
     write: Option<SentWrite>,
     /// The puts that have not been sent yet, oldest first.
     queued_puts: VecDeque<LeasePut>,
-    /// See [`Input::Attach`](super::Input::Attach). It stays until the put has succeeded, because a put can be sent again.
+    /// See [`Input::Join`](super::Input::Join). That put is sent only once, because a worker has no key that could be stale.
     pub(super) attached: Option<Transaction>,
     /// True if a write has ended with an unknown outcome, and none has succeeded since. That write may have
     /// been applied, so the modification indexes in `keys` may be stale.
@@ -418,7 +418,7 @@ impl TrackedLease {
         let replaced = put.as_ref().and_then(|put| self.keys.get(put.key()?));
         if let Some(put) = &put {
             transaction.operations = operations::put(&put.target, &put.value, ttl);
-            if let Some(attached) = self.attached.clone() {
+            if let Some(attached) = self.attached.take() {
                 transaction.checks = attached.checks;
                 transaction.operations.extend(attached.operations);
             }
@@ -457,7 +457,6 @@ impl TrackedLease {
 
         let SentWrite { put, start, renews_all, .. } = self.write.take().expect("a response follows a write");
         if put.is_some() {
-            self.attached = None;
             self.insert(changes[0].node.clone());
         }
         for Change { node, .. } in changes.iter().map(Arc::as_ref) {
