@@ -172,7 +172,7 @@ impl TableTransaction {
     pub fn finish<T>(&mut self, claim: &Claim<T>) -> Result<(), Error> {
         let HeldTicket { queue, file, .. } = &claim.held;
         self.end_claim(claim, |txn| {
-            txn.take(&queue.store, file.key())?;
+            txn.delete(file.key())?;
             txn.take(&queue.store, &below(&queue.layout.tasks, claim.held.ticket().id)?).map(drop)
         })?;
         self.count_tasks(-1);
@@ -206,7 +206,7 @@ impl TableTransaction {
     }
 
     fn end_claim_with<T>(&mut self, claim: &Claim<T>, next: Ticket<'_>) -> Result<(), Error> {
-        self.end_claim(claim, |txn| txn.put_file(claim.held.file.key(), next.to_string(), Role::InQueue))
+        self.end_claim(claim, |txn| txn.put_file(claim.held.file.key(), next.text(), Role::InQueue))
     }
 
     /// Adds `writes` and the deletion of the claim's contender, on the condition that the claim is held.
@@ -224,7 +224,7 @@ impl TableTransaction {
         }
         self.all_or_nothing(|txn| {
             writes(txn)?;
-            txn.add_unchecked(store.txn().delete(lock.key()))
+            txn.delete_unchecked(lock.key())
         })
     }
 }

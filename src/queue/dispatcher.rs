@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::layout::{Layout, QueueView};
+use super::layout::{Layout, QueueView, SentClaim};
 use super::line::{Decoder, Line, Place};
 use super::matcher::{Call, Matcher};
 use super::returns::{Returns, wake_all};
@@ -95,8 +95,7 @@ pub(super) struct Reserved {
     /// The version of the queue in which the task was free.
     pub(super) queue: QueueView,
     pub(super) now: Timestamp,
-    /// Takes back the claim that the call has sent.
-    undo: Option<Transaction>,
+    sent: Option<SentClaim>,
     is_ended: bool,
 }
 
@@ -188,7 +187,7 @@ impl Dispatcher {
             place,
             queue: queue.clone(),
             now: *now,
-            undo: None,
+            sent: None,
             is_ended: false,
         });
         self.dispatch(current);
@@ -367,10 +366,10 @@ impl Reserved {
         }
     }
 
-    /// See [`Matcher::set_undo`].
-    pub(super) fn set_undo(&mut self, undo: Transaction) -> bool {
-        self.undo = Some(undo.clone());
-        self.dispatcher.state.lock().matcher.set_undo(self.place, self.call, undo)
+    /// See [`Matcher::note_sent`].
+    pub(super) fn note_sent(&mut self, sent: SentClaim) -> bool {
+        self.sent = Some(sent.clone());
+        self.dispatcher.state.lock().matcher.note_sent(self.place, self.call, sent)
     }
 
     /// Ends the reservation after another store has won the task.
@@ -410,7 +409,8 @@ impl Drop for Reserved {
         let dispatcher = &self.dispatcher;
         if !self.is_ended && dispatcher.is_usable() {
             // A tick or a close may have sent this write too, but that one may have failed, or come before the claim.
-            dispatcher.returns.send(&dispatcher.store, self.undo.take(), SubmitMode::Normal);
+            let undo = self.sent.as_ref().map(SentClaim::undo);
+            dispatcher.returns.send(&dispatcher.store, undo, SubmitMode::Normal);
             let mut current = dispatcher.current();
             current.state.matcher.unreserve(self.place, self.call);
             dispatcher.dispatch(current);

@@ -12,8 +12,10 @@
 //!
 //! Each write requires that the ticket is unchanged. That is why a plan from a stale view is safe.
 
+use std::sync::Arc;
+
 use crate::base::model::ids::{Index, Timestamp};
-use crate::base::model::key::Key;
+use crate::base::model::key::{InOrderName, Key};
 use crate::base::node::contender::{contender_id, decode_contender};
 use crate::base::node::meaning::{CLAIMS_NAME, RETRIED_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::node::ticket::{Status, Ticket};
@@ -23,9 +25,6 @@ use crate::state::tree::{
     Check, Delete, Expect, Facts, Operation, Purpose, PutCommand, Role, Transaction, Value,
 };
 use crate::typed::convert::content::below;
-
-/// The length of the name of a key that is created in order.
-const NUMBER_DIGITS: usize = 20;
 
 /// The keys of one queue.
 #[derive(Clone, Debug)]
@@ -67,6 +66,21 @@ pub(super) enum Step<'a> {
     SetAside(Ticket<'a>),
 }
 
+/// A claim that may have been applied.
+#[derive(Clone)]
+pub(super) struct SentClaim {
+    key: Key,
+    /// The ticket as the claim writes it.
+    text: Arc<str>,
+}
+
+impl SentClaim {
+    /// Returns the write that takes the claim back.
+    pub(super) fn undo(&self) -> Transaction {
+        end_claim(&self.key, self.text.as_bytes(), Ticket::parse(&self.text).released())
+    }
+}
+
 impl QueueView {
     /// Reads the queue whose directory is `dir`.
     pub(super) fn of(dir: Option<&Node>) -> Self {
@@ -81,13 +95,13 @@ impl QueueView {
 
     /// Returns the task whose ticket is named after `number`.
     pub(super) fn task(&self, number: u64) -> Option<StoredTask<'_>> {
-        self.read(self.order.as_ref()?.child(&name_of(number))?)
+        self.read(self.order.as_ref()?.child(&InOrderName::of(number))?)
     }
 
     /// Iterates over the tasks in the order of their pushes, from the ticket `first` on.
     pub(super) fn tasks_from(&self, first: u64) -> impl Iterator<Item = StoredTask<'_>> {
         let tickets = self.order.as_ref().and_then(Node::entries);
-        let files = tickets.map(|tickets| tickets.seek(name_of(first).as_bytes()));
+        let files = tickets.map(|tickets| tickets.seek(InOrderName::of(first).as_bytes()));
         files.into_iter().flatten().filter_map(|file| self.read(file))
     }
 
@@ -98,7 +112,7 @@ impl QueueView {
 
     /// Returns the contender that was created at `index`. A copy of a contender does not count.
     pub(super) fn worker(&self, index: Index) -> Option<&Node> {
-        self.workers.as_ref()?.child(&name_of(index.get())).filter(|worker| worker.created() == index)
+        self.workers.as_ref()?.child(&InOrderName::of(index.get())).filter(|worker| worker.created() == index)
     }
 
     /// Returns the write that removes the directories of a drained queue. That of the tickets stays, because it records that
@@ -130,7 +144,8 @@ impl QueueView {
         Some(write).filter(|write| !write.operations.is_empty())
     }
 
-    fn read<'a>(&'a self, file: &'a Node) -> Option<StoredTask<'a>> {
+    /// Returns the task whose ticket is `file`, which must be from this view.
+    pub(super) fn read<'a>(&'a self, file: &'a Node) -> Option<StoredTask<'a>> {
         number_of(file)?;
         let mut ticket = Ticket::of(file);
         let claim_of_0_11 = self.claims.as_ref().and_then(|claims| claims.child(file.name()));
@@ -194,15 +209,16 @@ impl Layout {
         queue: &QueueView,
         task: &StoredTask<'_>,
         claimed: Ticket<'_>,
-    ) -> Result<Transaction, Error> {
-        let mut write = self.rewrite(task, claimed, Purpose::Claim)?;
+    ) -> Result<(Transaction, SentClaim), Error> {
+        let sent = SentClaim { key: task.file.key().clone(), text: claimed.text().into() };
+        let mut write = self.replace_ticket(task, &sent.text, Purpose::Claim)?;
 
         // Only a retry, an undo or a revert puts a task ahead of the first one of its group. Two workers could otherwise each see another one first.
         if claimed.group.is_some() {
             let retried = queue.claims.as_ref().and_then(|claims| claims.child(RETRIED_NAME));
             write.checks.push(is_unchanged(&self.retried, retried));
         }
-        Ok(write)
+        Ok((write, sent))
     }
 
     /// Returns the write that gives `task` the state `ticket`.
@@ -212,7 +228,16 @@ impl Layout {
         ticket: Ticket<'_>,
         purpose: Purpose,
     ) -> Result<Transaction, Error> {
-        let mut operations = vec![put(task.file.key(), &ticket.to_string())];
+        self.replace_ticket(task, &ticket.text(), purpose)
+    }
+
+    fn replace_ticket(
+        &self,
+        task: &StoredTask<'_>,
+        text: &str,
+        purpose: Purpose,
+    ) -> Result<Transaction, Error> {
+        let mut operations = vec![put(task.file.key(), text)];
         operations.extend(task.claim_of_0_11.map(delete));
         Ok(Transaction { checks: self.conditions(task)?, operations, purpose })
     }
@@ -254,13 +279,14 @@ impl Layout {
     }
 
     fn conditions(&self, task: &StoredTask<'_>) -> Result<Vec<Check>, Error> {
-        let mut checks = vec![is_unchanged(task.file.key(), Some(task.file))];
+        let ticket = is_unchanged(task.file.key(), Some(task.file));
 
         // A worker of 0.11 claims a ticket of form 1 without changing it.
-        if task.file.text() == Some(task.ticket.id) {
-            checks.push(is_unchanged(&below(&self.claims, task.file.name())?, task.claim_of_0_11));
+        if task.file.value() == task.ticket.id.as_bytes() {
+            let record = below(&self.claims, task.file.name())?;
+            return Ok(vec![ticket, is_unchanged(&record, task.claim_of_0_11)]);
         }
-        Ok(checks)
+        Ok(vec![ticket])
     }
 }
 
@@ -269,18 +295,14 @@ impl Layout {
 pub(super) fn end_claim(key: &Key, claimed: &[u8], next: Ticket<'_>) -> Transaction {
     Transaction {
         checks: vec![Check { key: key.clone(), expect: Expect::Value(Value::new(claimed)) }],
-        operations: vec![put(key, &next.to_string())],
+        operations: vec![put(key, &next.text())],
         purpose: Purpose::Claim,
     }
 }
 
 /// Returns the number of a ticket, or the index of a contender. Returns `None` for a key that no queue has written.
 pub(super) fn number_of(file: &Node) -> Option<u64> {
-    file.name().parse().ok().filter(|_| file.name().len() == NUMBER_DIGITS)
-}
-
-fn name_of(number: u64) -> String {
-    format!("{number:0NUMBER_DIGITS$}")
+    Some(file.name()).filter(|name| name.len() == InOrderName::DIGITS)?.parse().ok()
 }
 
 fn is_unchanged(key: &Key, node: Option<&Node>) -> Check {

@@ -90,38 +90,59 @@ struct Unreadable {
 impl Line {
     /// Catches up with `queue`. Returns the contenders whose claims have ended.
     pub(super) fn follow(&mut self, queue: &QueueView, now: Timestamp) -> Vec<Index> {
-        let mut tickets = Vec::from_iter(changed(&self.seen.order, &queue.order).filter_map(number_of));
-        tickets.extend(changed(&self.seen.claims, &queue.claims).filter_map(number_of));
-        let workers = changed(&self.seen.workers, &queue.workers).filter_map(number_of);
-        tickets.extend(workers.filter_map(|worker| self.holders.get(&worker)));
-
-        // An operator may have repaired an unreadable task.
-        if self.seen.tasks.is_some() {
-            let entries = changed(&self.seen.tasks, &queue.tasks);
-            tickets.extend(entries.filter_map(|entry| Some(self.find(queue, entry.name())?.number())));
+        let seen = std::mem::take(&mut self.seen);
+        let mut ended = Vec::new();
+        for (old, new) in changed(&seen.order, &queue.order) {
+            if let Some(number) = new.or(old).and_then(number_of) {
+                ended.extend(self.update(number, new.and_then(|file| queue.read(file)), now));
+            }
         }
 
-        let mut ended = Vec::new();
-        for number in tickets {
-            let old = self.remove(number);
-            let new = queue.task(number).map(|task| self.slot(&task, old.as_ref(), now));
-            if let Some(Slot { phase: phase @ Phase::Running { holder }, .. }) = &old
-                && new.as_ref().is_none_or(|new| new.phase != *phase)
-            {
-                ended.push(*holder);
-            }
+        // These tasks change although their tickets stay. A new contender always comes with a new ticket or claim record.
+        let claims = changed(&seen.claims, &queue.claims);
+        let mut others = Vec::from_iter(claims.filter_map(|(old, new)| number_of(new.or(old)?)));
+        let workers = changed(&seen.workers, &queue.workers).filter_map(|(old, _)| number_of(old?));
+        others.extend(workers.filter_map(|worker| self.holders.get(&worker)));
 
-            let groups = [old.and_then(|old| old.group), new.as_ref().and_then(|new| new.group.clone())];
-            if let Some(new) = new {
-                self.insert(number, new);
-            }
-            groups.iter().flatten().for_each(|group| self.update_group(group));
+        // An operator may have repaired an unreadable task.
+        if seen.tasks.is_some() {
+            let entries = changed(&seen.tasks, &queue.tasks).filter_map(|(old, new)| new.or(old));
+            others.extend(entries.filter_map(|entry| Some(self.find(queue, entry.name())?.number())));
+        }
+        for number in others {
+            ended.extend(self.update(number, queue.task(number), now));
         }
 
         self.unreadable.retain(|_, unreadable| !unreadable.places.is_empty());
         let tasks = queue.tasks.clone().filter(|_| self.has_unreadable());
         self.seen = QueueView { tasks, ..queue.clone() };
         ended
+    }
+
+    /// Indexes the ticket `number` anew. Returns the contender of its claim if that has ended.
+    fn update(&mut self, number: u64, task: Option<StoredTask<'_>>, now: Timestamp) -> Option<Index> {
+        let old = self.remove(number);
+        let new = task.map(|task| self.slot(number, &task, old.as_ref(), now));
+
+        // The hashes are scattered, so each change of `ids` misses the CPU cache.
+        let [old_id, new_id] = [&old, &new].map(|slot| slot.as_ref().map(|slot| (slot.id_hash, number)));
+        if old_id != new_id {
+            if let Some(id) = old_id {
+                self.ids.remove(&id);
+            }
+            self.ids.extend(new_id);
+        }
+
+        let [old_holder, new_holder] = [&old, &new].map(|slot| match slot.as_ref()?.phase {
+            Phase::Running { holder } => Some(holder),
+            Phase::Waiting | Phase::Failed => None,
+        });
+        let groups = [old.and_then(|old| old.group), new.as_ref().and_then(|new| new.group.clone())];
+        if let Some(new) = new {
+            self.insert(number, new);
+        }
+        groups.iter().flatten().for_each(|group| self.update_group(group));
+        old_holder.filter(|_| old_holder != new_holder)
     }
 
     /// The number of tasks that are neither finished nor failed.
@@ -201,14 +222,14 @@ impl Line {
         self.unreadable.remove(&decoder);
     }
 
-    fn slot(&mut self, task: &StoredTask<'_>, old: Option<&Slot>, now: Timestamp) -> Slot {
+    fn slot(&mut self, number: u64, task: &StoredTask<'_>, old: Option<&Slot>, now: Timestamp) -> Slot {
         let ticket = &task.ticket;
         let time = match (ticket.due, old) {
             (Some(due), _) => due,
             (None, Some(old)) if !old.has_due_time => old.time,
             // The clocks of two pushers can differ. That must neither change the order of their tasks, nor delay one.
-            (None, _) if task.number() > self.last_push.1 => {
-                self.last_push = (ticket.pushed.min(now).max(self.last_push.0), task.number());
+            (None, _) if number > self.last_push.1 => {
+                self.last_push = (ticket.pushed.min(now).max(self.last_push.0), number);
                 self.last_push.0
             }
             (None, _) => ticket.pushed.min(self.last_push.0),
@@ -231,9 +252,8 @@ impl Line {
         }
     }
 
-    /// Adds a ticket. Call [`Line::update_group`] afterwards.
+    /// The part of [`Line::update`] that adds a ticket.
     fn insert(&mut self, number: u64, slot: Slot) {
-        self.ids.insert((slot.id_hash, number));
         match slot.phase {
             Phase::Waiting if slot.group.is_none() => self.enter((slot.time, number)),
             Phase::Waiting => {}
@@ -248,10 +268,9 @@ impl Line {
         self.slots.insert(number, slot);
     }
 
-    /// Removes a ticket. Call [`Line::update_group`] afterwards.
+    /// The part of [`Line::update`] that removes a ticket.
     fn remove(&mut self, number: u64) -> Option<Slot> {
         let slot = self.slots.remove(&number)?;
-        self.ids.remove(&(slot.id_hash, number));
         match slot.phase {
             Phase::Waiting => self.leave((slot.time, number)),
             Phase::Running { holder } => drop(self.holders.remove(&holder.get())),
@@ -308,13 +327,13 @@ impl Line {
     }
 }
 
-/// Iterates over the children that differ between two versions of a directory.
+/// Iterates over the old and the new version of each child that differs between two versions of a directory.
 #[expect(clippy::ref_option, reason = "the arguments are fields of views")]
-fn changed<'a>(old: &'a Option<Node>, new: &'a Option<Node>) -> impl Iterator<Item = &'a Node> {
+fn changed<'a>(
+    old: &'a Option<Node>,
+    new: &'a Option<Node>,
+) -> impl Iterator<Item = (Option<&'a Node>, Option<&'a Node>)> {
     static NONE: Children<Node> = Children::EMPTY;
     let [old, new] = [old, new].map(|dir| dir.as_ref().and_then(Node::entries).unwrap_or(&NONE));
-    old.differences(new).filter_map(|versions| match versions {
-        (Some(old), Some(new)) if old.is_same(new) => None,
-        (old, new) => new.or(old),
-    })
+    old.differences(new)
 }

@@ -8,6 +8,7 @@ use std::task::Waker;
 
 use foldhash::HashMap;
 
+use super::layout::SentClaim;
 use super::line::{Decoder, Line, Place};
 use super::races::Races;
 use crate::base::model::ids::Timestamp;
@@ -54,8 +55,7 @@ struct Reservation {
     idle_ticks: u32,
     /// The ticks during which its claim was on its way.
     write_ticks: u32,
-    /// Takes back the claim that the call has sent.
-    undo: Option<Transaction>,
+    sent: Option<SentClaim>,
 }
 
 impl Matcher {
@@ -76,7 +76,7 @@ impl Matcher {
     pub(super) fn reserve(&mut self, call: Call, now: Timestamp) -> Option<Place> {
         let place = self.races.choose(self.line.ready(call.decoder, now), now)?;
         self.line.reserve(place);
-        self.reservations.insert(place, Reservation { call, idle_ticks: 0, write_ticks: 0, undo: None });
+        self.reservations.insert(place, Reservation { call, idle_ticks: 0, write_ticks: 0, sent: None });
         Some(place)
     }
 
@@ -85,10 +85,10 @@ impl Matcher {
         CLAIMS_IN_FLIGHT_MAX.saturating_sub(self.reservations.len())
     }
 
-    /// Records how to take back the claim that `call` is about to send. Returns false if its reservation has ended.
-    pub(super) fn set_undo(&mut self, place: Place, call: Call, undo: Transaction) -> bool {
+    /// Records the claim that `call` is about to send. Returns false if its reservation has ended.
+    pub(super) fn note_sent(&mut self, place: Place, call: Call, sent: SentClaim) -> bool {
         let own = self.reservations.get_mut(&place).filter(|held| held.call.number == call.number);
-        own.map(|held| held.undo = Some(undo)).is_some()
+        own.map(|held| held.sent = Some(sent)).is_some()
     }
 
     /// Ends the reservation of `call`. Returns false if it has ended before.
@@ -186,14 +186,14 @@ impl Matcher {
     pub(super) fn tick(&mut self, now: Timestamp) -> (Vec<Waker>, Vec<Transaction>) {
         let stalled = self.reservations.extract_if(.., |place, held| {
             let is_writing =
-                held.undo.is_some() && self.line.has_place(*place) && held.write_ticks < TICKS_TO_WRITE;
+                held.sent.is_some() && self.line.has_place(*place) && held.write_ticks < TICKS_TO_WRITE;
             *if is_writing { &mut held.write_ticks } else { &mut held.idle_ticks } += 1;
             held.idle_ticks >= TICKS_TO_STALL.saturating_mul(2_u32.saturating_pow(held.call.stalls))
         });
         let mut undone = Vec::new();
         for (place, held) in Vec::from_iter(stalled) {
             self.line.unreserve(place);
-            undone.extend(held.undo);
+            undone.extend(held.sent.as_ref().map(SentClaim::undo));
         }
 
         let count = self.woken.len();
@@ -209,7 +209,8 @@ impl Matcher {
 
     /// Returns all sleeping calls, and the writes that take back all claims which no worker has received.
     pub(super) fn close(&mut self) -> (Vec<Waker>, Vec<Transaction>) {
-        let undone = std::mem::take(&mut self.reservations).into_values().filter_map(|held| held.undo);
+        let undone =
+            std::mem::take(&mut self.reservations).into_values().filter_map(|held| Some(held.sent?.undo()));
         (self.wake_all(), undone.collect())
     }
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::random::Random;
 
-/// A loss widens the choice by this many tasks, and a win narrows it by one. So a store loses one race in five.
-const WIDTH_PER_LOSS: usize = 4;
+/// A loss widens the choice by this many tasks, and a win narrows it by one. So a store loses one race in 17, and
+/// each loss costs its worker a commit.
+const WIDTH_PER_LOSS: usize = 16;
 const WIDTH_MAX: usize = 256;
 
 /// After this long without a loss, tasks go out in their exact order again.
@@ -47,7 +48,8 @@ impl Races {
         if self.width == 1 {
             return ready.next();
         }
-        let first = Vec::from_iter(ready.take(self.width));
+        let mut first = Vec::with_capacity(self.width);
+        first.extend(ready.take(self.width));
         (!first.is_empty()).then(|| *self.random.pick(&first))
     }
 

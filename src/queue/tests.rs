@@ -253,10 +253,9 @@ impl Model {
             }
             Step::Claim(ticket) => {
                 let worker = Worker::new(&self.store, &layout.workers, Duration::from_hours(1), "").unwrap();
-                let claimed = ticket.claimed(worker.id());
-                let undo = layout::end_claim(task.file.key(), claimed.to_string().as_bytes(), ticket);
-                assert!(matcher.set_undo(place, call, undo.clone()) && reserved.insert(place));
-                let write = layout.claim(&view, &task, claimed).unwrap();
+                let (write, sent) = layout.claim(&view, &task, ticket.claimed(worker.id())).unwrap();
+                let undo = sent.undo();
+                assert!(matcher.note_sent(place, call, sent) && reserved.insert(place));
                 self.send(number, write, WriteKind::Claim { process, call, place, worker, undo });
             }
         }
@@ -576,7 +575,12 @@ fn a_burst_of_workers_sends_a_bounded_number_of_claims() {
 fn a_slow_write_does_not_count_as_a_stalled_worker() {
     let (mut matcher, calls, now) = sleeping_calls(20);
     let place = matcher.reserve(calls[0], now).unwrap();
-    matcher.set_undo(place, calls[0], Transaction::default());
+    let mut model = Model::new(0);
+    model.push();
+    let view = model.latest();
+    let task = view.tasks_from(0).next().unwrap();
+    let (_, sent) = model.layout().claim(&view, &task, task.ticket.claimed(1)).unwrap();
+    matcher.note_sent(place, calls[0], sent);
     assert!((0..10).all(|_| matcher.tick(now).1.is_empty()));
 
     // The ticket has changed, so the claim has a result.

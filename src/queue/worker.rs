@@ -17,12 +17,12 @@ use std::time::Duration;
 use super::Queue;
 use super::claim::Claim;
 use super::dispatcher::{Dispatcher, Reserved};
-use super::layout::{self, QueueView, Step, StoredTask};
+use super::layout::{QueueView, SentClaim, Step, StoredTask};
 use super::matcher::Call;
 use crate::engine::SubmitMode;
 use crate::error::{Error, ErrorKind};
 use crate::locks::Worker;
-use crate::state::tree::{Command, Purpose};
+use crate::state::tree::{Command, Purpose, Transaction};
 use crate::store::Waiter;
 
 /// The pause before a worker tries again to reach its cluster.
@@ -101,6 +101,13 @@ struct Search<T> {
     skips: u32,
 }
 
+/// What a call does with the task that it has reserved.
+enum Plan<T> {
+    Claim { value: T, worker: Worker, write: Transaction, sent: SentClaim },
+    SetAside(Transaction),
+    Refuse(Error),
+}
+
 impl<T> Search<T> {
     fn new(queue: Queue<T>) -> Result<Self, Error> {
         Worker::check_ttl(queue.store(), &queue.shared.layout.workers, queue.claim_ttl)?;
@@ -128,48 +135,57 @@ impl<T> Search<T> {
         }
     }
 
-    /// Returns `None` if the call has to look for another task.
-    async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
-        let Self { queue, dispatcher, .. } = &*self;
-        let (store, layout) = (queue.store(), &dispatcher.layout);
-        let view = reserved.queue.clone();
+    /// Keeps the tickets out of the future of [`Search::try_task`], which is allocated for each call.
+    fn plan(&self, reserved: &Reserved) -> Result<Plan<T>, Error> {
+        let Self { queue, dispatcher, .. } = self;
+        let (view, layout) = (&reserved.queue, &dispatcher.layout);
         let task = view.task(reserved.ticket_number()).expect("a task in the line has a ticket");
 
         let ticket = match task.step(reserved.now, queue.attempts_max) {
             Step::Claim(ticket) => ticket,
             Step::SetAside(ticket) => {
-                let write = Command::Transaction(layout.rewrite(&task, ticket, Purpose::Claim)?);
-                let engine = store.engine();
+                return layout.rewrite(&task, ticket, Purpose::Claim).map(Plan::SetAside);
+            }
+        };
+        let value = match queue.decode_safely(view, &task) {
+            Ok(value) => value,
+            Err(error) => return Ok(Plan::Refuse(error)),
+        };
+        let worker = Worker::new(queue.store(), &layout.workers, queue.claim_ttl, &dispatcher.worker_name)?;
+        let (write, sent) = layout.claim(view, &task, ticket.claimed(worker.id()))?;
+        Ok(Plan::Claim { value, worker, write, sent })
+    }
+
+    /// Returns `None` if the call has to look for another task.
+    async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
+        let (value, worker, write, sent) = match self.plan(&reserved)? {
+            Plan::Claim { value, worker, write, sent } => (value, worker, write, sent),
+            Plan::SetAside(write) => {
+                let (engine, write) = (self.queue.store().engine(), Command::Transaction(write));
                 return match engine.submit_with(write, engine.deadline(), SubmitMode::Awaited).await {
                     Ok(()) | Err(Error::CompareFailed { .. }) => Ok(None),
                     Err(error) => Err(error),
                 };
             }
-        };
-        let value = match queue.decode_safely(&view, &task) {
-            Ok(value) => value,
-            Err(error) => {
+            Plan::Refuse(error) => {
                 reserved.refuse(&error);
                 self.yield_now_and_then().await;
                 return Ok(None);
             }
         };
 
-        // If the call is dropped, the claim must be taken back before the contender goes, or it would count as lost. Variables
-        // are dropped in the reverse of this order.
-        let worker = Worker::new(store, &layout.workers, queue.claim_ttl, &dispatcher.worker_name)?;
+        // If the call is dropped, the claim must be taken back before the contender goes, or it would count as lost. So this
+        // variable comes after `worker`, and is dropped before it.
         let mut reserved = reserved;
-        let claimed = ticket.claimed(worker.id());
-        let write = layout.claim(&view, &task, claimed)?;
-        if !reserved.set_undo(layout::end_claim(task.file.key(), claimed.to_string().as_bytes(), ticket)) {
+        if !reserved.note_sent(sent) {
             self.call.stalls += 1;
             return Ok(None);
         }
-        drop(view);
 
         match worker.join(write).await {
             Ok(lock) => {
-                let claim = reserved.receive(lock.token()).map(|file| Claim::new(queue, value, file, lock));
+                let claim =
+                    reserved.receive(lock.token()).map(|file| Claim::new(&self.queue, value, file, lock));
                 self.call.stalls += u32::from(claim.is_none());
                 Ok(claim)
             }

@@ -10,7 +10,7 @@
 //! Version 0.11 knows only form 1. Its workers find no task for a ticket of form 2, and skip it. So during an upgrade they run
 //! no task that is delayed, grouped, failed or claimed by a newer worker.
 
-use std::fmt;
+use std::fmt::{self, Write};
 use std::time::Duration;
 
 use super::Node;
@@ -23,6 +23,9 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// A generated id begins with the time of its push, in this many hexadecimal digits.
 const TIME_DIGITS: usize = 11;
+
+/// Enough for the stored form of a claimed ticket with a generated id.
+const USUAL_BYTES_MAX: usize = 128;
 
 const ATTEMPTS_USED_UP: &str = "the task has used up its attempts";
 
@@ -77,6 +80,13 @@ impl<'a> Ticket<'a> {
 
     pub(crate) fn is_form_2(text: &'a str) -> bool {
         Self::parse_form_2(text).is_some()
+    }
+
+    /// Like `to_string`, which would grow its string several times.
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::with_capacity(USUAL_BYTES_MAX);
+        write!(text, "{self}").expect("a string takes any text");
+        text
     }
 
     /// Reads the stored ticket `file`, with the token of its claim.

@@ -18,7 +18,7 @@ use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation, Purpose, Role};
+use crate::state::tree::{self, AttributedTransaction, Check, Command, Delete, Operation, Purpose, Role};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
 
@@ -287,6 +287,11 @@ impl TableTransaction {
         self.add_operations(writes.into_operations()?)
     }
 
+    /// Deletes the file at `key`, without making the transaction depend on that key.
+    pub(crate) fn delete_unchecked(&mut self, key: &Key) -> Result<(), Error> {
+        self.add_operations([deletion(key, false)])
+    }
+
     /// Adds the writes of a new entry, without making the transaction depend on its key.
     pub(crate) fn insert_unchecked<T: PartialEq>(
         &mut self,
@@ -379,12 +384,17 @@ impl TableTransaction {
         self.add(key, KeyUse::Written(new.expiry), writes.into_operations()?)
     }
 
-    fn delete(&mut self, key: &Key) -> Result<(), Error> {
-        let writes = self.store.txn().remove(key, |delete| delete.recursive());
-        self.add(key, KeyUse::Removed, writes.into_operations()?)
+    /// Removes the node at `key`. The caller must have [read](TableTransaction::read) that it exists.
+    pub(crate) fn delete(&mut self, key: &Key) -> Result<(), Error> {
+        self.add(key, KeyUse::Removed, [deletion(key, true)])
     }
 
-    fn add(&mut self, key: &Key, key_use: KeyUse, operations: Vec<Operation>) -> Result<(), Error> {
+    fn add(
+        &mut self,
+        key: &Key,
+        key_use: KeyUse,
+        operations: impl IntoIterator<Item = Operation>,
+    ) -> Result<(), Error> {
         self.add_operations(operations)?;
         self.keys.insert(key.clone(), key_use);
         self.unapplied.insert(key.clone(), ());
@@ -392,12 +402,14 @@ impl TableTransaction {
         Ok(())
     }
 
-    fn add_operations(&mut self, operations: Vec<Operation>) -> Result<(), Error> {
-        // The commit checks the size, too. But a closure that writes in a loop would use unlimited memory until then.
-        let bytes = self.bytes + operations.iter().map(codec::encoded_len).sum::<usize>();
-        self.store.limits().transaction_bytes(bytes)?;
-        self.bytes = bytes;
+    fn add_operations(&mut self, operations: impl IntoIterator<Item = Operation>) -> Result<(), Error> {
+        let count = self.operations.len();
         self.operations.extend(operations);
+
+        // The commit checks the size, too. But a closure that writes in a loop would use unlimited memory until then.
+        let bytes = self.bytes + self.operations[count..].iter().map(codec::encoded_len).sum::<usize>();
+        self.store.limits().transaction_bytes(bytes).inspect_err(|_| self.operations.truncate(count))?;
+        self.bytes = bytes;
         Ok(())
     }
 
@@ -426,6 +438,10 @@ impl fmt::Debug for TableTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TableTransaction").field("index", &self.view.index().get()).finish_non_exhaustive()
     }
+}
+
+fn deletion(key: &Key, recursive: bool) -> Operation {
+    Operation::Delete(Delete { key: key.clone(), dir: false, recursive, condition: None })
 }
 
 /// Fails if replacing `entry` by one with this `expiry` would drop a TTL or a lease of the v3 API.
