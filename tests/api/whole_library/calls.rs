@@ -72,12 +72,13 @@ impl Call {
             Self::Update | Self::ContendedUpdate => {
                 let state = Arc::clone(&application.state);
                 let rival = store.clone();
+                let runs = std::cell::Cell::new(0);
                 let edit = move |numbers: &mut Numbers| {
-                    if thread::current().name() == Some("spinney-guard") {
-                        // Give other writes time to queue up.
-                        thread::sleep(Duration::from_millis(3));
-                    } else if let Self::ContendedUpdate = self {
-                        drop(rival.put("/app/race").value(1).submit());
+                    match (self, runs.replace(runs.get() + 1)) {
+                        (Self::ContendedUpdate, ..3) => drop(rival.put("/app/race").value(1).submit()),
+                        // The update holds its directory by now. Give other writes time to wait for it.
+                        (Self::ContendedUpdate, 3) => thread::sleep(Duration::from_millis(3)),
+                        _ => {}
                     }
                     let _state = state.lock();
                     *numbers.entry("count".to_owned()).or_default() += 1;
