@@ -123,3 +123,20 @@ fn format_1_begins_between_two_edits_although_a_gap_ends_within_one() {
     let read = EditLog::decode_as(EditFormat::OneList, &bytes, LAST).unwrap();
     assert_eq!((read.oldest(), read.edits(LAST, |_| true).count()), (Index::new(2), 2));
 }
+
+#[test]
+fn large_edits_of_small_keys_leave_one_gap_for_their_directory() {
+    let set = |index: u64| {
+        let (key, index) = (Key::from_canonical(&format!("/busy/{index}")), Index::new(index));
+        let file = Node::file(key, index, index, None, Box::default());
+        Effect::new(Arc::new(Change::new(Action::Set, file, None, Timestamp::new(5))), None)
+    };
+    let root = Key::root();
+    let mut log = EditLog::new(EditLimits { edits: 1_000, bytes: 1_000_000 }, Index::new(0));
+    for edit in 0..100 {
+        let effects = Vec::from_iter((1..=100).map(|change| set(100 * edit + change)));
+        log.record(&effects, 0, Some(EditSource::default()));
+        assert!(log.gaps_for(&root).all(|(key, _)| key.as_str() == "/busy"), "after the edit {edit}");
+    }
+    assert_eq!(log.gaps_for(&root).count(), 1);
+}
