@@ -1,14 +1,12 @@
 //! Members of a cluster: what they report, tokens of other members, and clients that require a leader.
 
 use std::net::{SocketAddr, TcpListener};
-use std::thread;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use spinney::http::Running;
 use spinney::testing::Cluster;
 
-use super::requests::{etcd_error, key, merged, pair};
+use super::requests::{etcd_error, key, merged};
 use crate::harness::{self, call_as};
 use crate::support::v3_client::{Client, Error, Stream, b64, items, number};
 use crate::support::{make_leader, wait_until, with_quick_sizes};

@@ -12,6 +12,7 @@ mod admin;
 mod auth;
 #[cfg(feature = "testing")]
 mod cluster;
+mod contention;
 mod election;
 mod http2;
 mod kv;
