@@ -1,6 +1,6 @@
 //! Limits of the tree and of the queues, how they treat renewals, and settings without a limit.
 
-use std::sync::mpsc::channel;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -129,19 +129,19 @@ fn a_panic_in_a_contended_edit_ends_only_that_update() {
     let store = Store::in_memory();
     let app =
         store.settings::<std::collections::BTreeMap<String, u32>>("/app").guard().start().wait().unwrap();
-    let (other, (panics, panicked)) = (store.clone(), channel());
+    let (other, runs) = (store.clone(), AtomicU32::new(0));
     let update = app.update(move |app| {
-        if std::thread::current().name() == Some("spinney-guard") {
-            panics.send(()).unwrap();
-            panic!("a bug in the edit");
-        }
+        // By now, the edit has the turn and holds its keys.
+        assert!(runs.fetch_add(1, Ordering::Relaxed) < 3, "a bug in the edit");
         // Another writer is faster each time.
         other.set("/app/other", other.index().get()).unwrap();
         app.insert("mine".to_owned(), 1);
     });
     let result = std::thread::spawn(|| update.wait_timeout(Duration::from_secs(60))).join();
-    assert!(panicked.try_recv().is_ok() && !matches!(result, Ok(Ok(_))), "{result:?}");
+    assert!(result.is_err(), "{result:?}");
     store.put("/app/other").value(0).submit().wait().unwrap();
+    app.update(|app| *app.entry("other".to_owned()).or_default() += 1).wait().unwrap();
+    assert_eq!(app.load()["other"], 1);
     assert!(store.get("/app/mine").is_err());
 }
 

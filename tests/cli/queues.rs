@@ -94,7 +94,10 @@ fn the_list_is_complete_beyond_one_page() {
     let server = Server::spinney(&[]);
     let store = connect(&server);
     let queue = store.queue::<u32>("/numbers").unwrap();
-    store.transact(|txn| (0..1_001).try_for_each(|number| txn.push(&queue, &number))).wait().unwrap();
+    // On a busy machine, one large write can delay the heartbeats of an unoptimised server until the mirror leaves it.
+    for numbers in Vec::from_iter(0..1_001).chunks(50) {
+        store.transact(|txn| numbers.iter().try_for_each(|number| txn.push(&queue, number))).wait().unwrap();
+    }
 
     let all = listed(&server, &["/numbers"]);
     let values =
