@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The steps for each change. `for_each_change` in .ci/run has their order.
 
-sweep=(--locked --profile sweep --all-features)
+sweep=(--locked --profile sweep --all-features --config "build.rustc-workspace-wrapper='$PWD/.ci/optimise-library'")
 built=$CARGO_TARGET_DIR/sweep
 
 # All packages are formatted.

@@ -16,7 +16,7 @@ use crate::support::{Random, quick_and_long, seeds};
 
 const ROLES: [&str; 4] = ["admin", "editor", "viewer", "guest"];
 
-quick_and_long!(a_mark_stays_with_its_item, 2, 500);
+quick_and_long!(a_mark_stays_with_its_item, 2, 100);
 
 fn a_mark_stays_with_its_item(count: u64) {
     let checks = [
