@@ -1,6 +1,6 @@
 //! Closures of transactions and updates that compete for the same keys. `src/engine/pipeline/tests/` has the models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -37,6 +37,7 @@ mod behind_a_refused_write {
     use super::*;
 
     const PENDING: u32 = 50;
+    const QUEUE_BYTES: usize = 10_000;
 
     /// The entry has the value 1, and a write of [`PENDING`] is in flight. Its caller has gone away, which must fail nobody.
     struct Scene {
@@ -59,7 +60,9 @@ mod behind_a_refused_write {
             const TIMEOUT: Duration = Duration::from_secs(120);
             let cluster =
                 crate::support::cluster::start_cluster(1, |builder| builder.request_timeout(TIMEOUT));
-            let mirror = cluster.mirror_with(|connector| connector.request_timeout(TIMEOUT)).unwrap();
+            let mirror = cluster
+                .mirror_with(|connector| connector.request_timeout(TIMEOUT).queue_bytes(QUEUE_BYTES))
+                .unwrap();
             let (store, member) = (mirror.store(), cluster.store(0));
             let table = store.table::<u32>("/counts").unwrap();
 
@@ -103,6 +106,25 @@ mod behind_a_refused_write {
             assert_eq!(call.wait().unwrap(), expected.last().unwrap() + 1);
             assert_eq!(seen, expected);
         }
+    }
+
+    #[test]
+    fn a_write_that_a_full_queue_refuses_does_not_hide_the_one_in_flight() {
+        let Scene { store, table, verdict, _parts } = &Scene::new();
+        let in_flight = store.put("/counts/hot").value(60).submit();
+        let filler = store.put("/other").value("x".repeat(QUEUE_BYTES)).submit();
+        assert!(matches!(store.put("/counts/hot").value(70).submit().wait(), Err(Error::Busy)));
+
+        let mut seen = Vec::new();
+        let call = store.transact(|txn| {
+            seen.extend(txn.get(table, "hot")?);
+            add_one(txn, table)
+        });
+        assert!(matches!(call.wait(), Err(Error::Busy)));
+        assert_eq!(seen, [1, 60]);
+
+        verdict.send(true).unwrap();
+        in_flight.wait().and(filler.wait()).unwrap();
     }
 
     #[test]
@@ -303,7 +325,9 @@ fn closures_of_a_millisecond_succeed_beside_a_writer_whose_writes_keep_their_ord
 }
 
 #[test]
-fn a_closure_succeeds_beside_a_writer_that_never_waits_for_its_results() {
+fn a_closure_succeeds_beside_a_writer_with_more_writes_in_flight_than_a_chain_holds() {
+    // Without a limit, the writer would outrun the store, until each commit waits for a full queue.
+    const IN_FLIGHT_MAX: usize = 2_000;
     let dir = directory();
     let store = Store::open(dir.path()).unwrap();
     let table = store.table::<u32>("/counts").unwrap();
@@ -316,11 +340,14 @@ fn a_closure_succeeds_beside_a_writer_that_never_waits_for_its_results() {
             })
             .wait()
     };
-    beside_a_writer(
-        |value| drop(store.put("/counts/hot").value(value).submit()),
-        || (0..3).try_for_each(|_| copy()),
-    )
-    .unwrap();
+    let mut in_flight = VecDeque::new();
+    let write = |value| {
+        in_flight.push_back(store.put("/counts/hot").value(value).submit());
+        if in_flight.len() > IN_FLIGHT_MAX {
+            in_flight.pop_front().unwrap().wait().unwrap();
+        }
+    };
+    beside_a_writer(write, || (0..3).try_for_each(|_| copy())).unwrap();
 }
 
 #[test]
