@@ -112,7 +112,8 @@ mod behind_a_refused_write {
     fn a_write_that_a_full_queue_refuses_does_not_hide_the_one_in_flight() {
         let Scene { store, table, verdict, _parts } = &Scene::new();
         let in_flight = store.put("/counts/hot").value(60).submit();
-        let filler = store.put("/other").value("x".repeat(QUEUE_BYTES)).submit();
+        // Outside the guarded directory, this write could pass the others, and free the queue.
+        let filler = store.put("/counts/other").value("x".repeat(QUEUE_BYTES)).submit();
         assert!(matches!(store.put("/counts/hot").value(70).submit().wait(), Err(Error::Busy)));
 
         let mut seen = Vec::new();
