@@ -25,6 +25,8 @@ use spinney::internals::raft::Envelope;
 use super::oracle::MemberFacts;
 use super::send_queue::SendQueue;
 
+use crate::checks::reads::SenderSteps;
+
 #[derive(Clone, Default)]
 pub(crate) struct Sockets(pub(crate) Arc<Mutex<SocketState>>);
 
@@ -88,8 +90,7 @@ pub(crate) struct Packet {
     pub(crate) sent: Sent,
     pub(crate) arrives_at: u64,
     pub(crate) content: Content,
-    /// The step up to which its sender was entitled to serve reads.
-    pub(crate) confirmed_step: u64,
+    pub(crate) steps: SenderSteps,
 }
 
 #[derive(Clone)]
