@@ -187,7 +187,20 @@ impl Endpoint {
     /// Returns [`SendError`] if the message was not queued. A queued message is still lost if the connection
     /// breaks, so important messages need an acknowledgement from the peer.
     pub fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
-        let sent = self.try_send(to, priority, message);
+        self.queue(to, priority, message).map(|()| self.flush(to))
+    }
+
+    /// Writes the queued messages for a peer, as far as that does not block.
+    pub(crate) fn flush(&self, to: MemberId) {
+        let peer = self.shared.peers.lock().get(&to).cloned();
+        if let Some(peer) = peer {
+            peer.flush(&self.shared);
+        }
+    }
+
+    /// Like [`Endpoint::send`], but the message may wait for [`Endpoint::flush`], so that several share a system call.
+    pub(crate) fn queue(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
+        let sent = self.try_queue(to, priority, message);
         if sent.is_err() {
             self.shared.counters.messages_dropped.add(1);
         }
@@ -298,7 +311,7 @@ impl Endpoint {
         }
     }
 
-    fn try_send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
+    fn try_queue(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
         if self.shared.stop.is_set() {
             return Err(SendError::Stopped);
         }
@@ -306,7 +319,7 @@ impl Endpoint {
             return Err(SendError::TooLarge);
         }
         let peer = self.shared.peers.lock().get(&to).cloned().ok_or(SendError::Unknown)?;
-        if peer.send(&self.shared, priority, message)? == SendOutcome::NeedsDialler {
+        if peer.queue(priority, message)? == SendOutcome::NeedsDialler {
             dial::start(&self.shared, &peer, ConnectionKind::BulkOut);
         }
         Ok(())

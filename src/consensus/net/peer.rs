@@ -168,13 +168,8 @@ impl Peer {
         &self.connections[kind as usize]
     }
 
-    /// Queues a message, and writes it at once if that does not block.
-    pub(super) fn send(
-        &self,
-        shared: &EndpointState,
-        priority: Priority,
-        message: Vec<u8>,
-    ) -> Result<SendOutcome, SendError> {
+    /// Queues a message. Unless it is a bulk message, it may wait for [`Peer::flush`].
+    pub(super) fn queue(&self, priority: Priority, message: Vec<u8>) -> Result<SendOutcome, SendError> {
         let kind =
             if priority == Priority::Bulk { ConnectionKind::BulkOut } else { ConnectionKind::Messages };
         let connection = self.connection(kind);
@@ -187,10 +182,8 @@ impl Peer {
         }
         state.queue.push(priority, message)?;
 
-        if let Some(session) = state.session.clone() {
-            if kind == ConnectionKind::Messages {
-                self.write_now(shared, &session, state);
-            } else {
+        if state.session.is_some() {
+            if kind == ConnectionKind::BulkOut {
                 connection.write_wake.notify_one();
             }
             return Ok(SendOutcome::Queued);
@@ -201,6 +194,13 @@ impl Peer {
         }
         state.has_dialler = true;
         Ok(SendOutcome::NeedsDialler)
+    }
+
+    pub(super) fn flush(&self, shared: &EndpointState) {
+        let state = self.connection(ConnectionKind::Messages).state.lock();
+        if let Some(session) = state.session.clone() {
+            self.write_now(shared, &session, state);
+        }
     }
 
     /// Writes queued messages on the calling thread, as long as that does not block and no other thread is
@@ -411,7 +411,7 @@ impl Peer {
     }
 }
 
-/// What the caller of [`Peer::send`] has to do after its message was queued.
+/// What the caller of [`Peer::queue`] has to do after its message was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendOutcome {
     /// Nothing. The message was written, or a running thread will take care of it.

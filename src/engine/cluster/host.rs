@@ -74,6 +74,14 @@ pub trait Network: Send + Sync {
     /// Queues a message for a peer.
     fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError>;
 
+    /// Queues a message that may wait for [`Network::flush`].
+    fn queue(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
+        self.send(to, priority, message)
+    }
+
+    /// Writes the queued messages for a peer.
+    fn flush(&self, _to: MemberId) {}
+
     /// Sets the peers to dial, and disconnects those that are no longer among them.
     fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>);
 

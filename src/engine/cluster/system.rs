@@ -126,6 +126,14 @@ impl Network for Endpoint {
         self.send(to, priority, message)
     }
 
+    fn queue(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
+        self.queue(to, priority, message)
+    }
+
+    fn flush(&self, to: MemberId) {
+        self.flush(to);
+    }
+
     fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         self.set_members(peers, learners);
     }

@@ -17,6 +17,13 @@ const GREETING_PREFIX: [u8; 2] = [0, 2];
 
 /// Sends a Raft message and returns its size in bytes. Errors are ignored, because Raft tolerates lost messages.
 pub(crate) fn send(endpoint: &dyn Network, envelope: &Envelope, extras: Option<Extras>) -> usize {
+    let bytes = queue(endpoint, envelope, extras);
+    endpoint.flush(envelope.to);
+    bytes
+}
+
+/// Like [`send`], but the message may wait for [`Network::flush`].
+pub(crate) fn queue(endpoint: &dyn Network, envelope: &Envelope, extras: Option<Extras>) -> usize {
     let priority = match &envelope.message {
         Message::SnapshotChunk { .. } => Priority::Bulk,
         message if message.bypasses_queue() => Priority::Urgent,
@@ -25,7 +32,7 @@ pub(crate) fn send(endpoint: &dyn Network, envelope: &Envelope, extras: Option<E
     };
     let encoded = wire::encode(envelope, extras);
     let bytes = encoded.len();
-    let _ = endpoint.send(envelope.to, priority, encoded);
+    let _ = endpoint.queue(envelope.to, priority, encoded);
     bytes
 }
 
