@@ -5,9 +5,10 @@
 //!                             ▲               │ a conflict, or other callers wait
 //!                             └─ wait for a turn ◄─┘
 //! ```
-//! The first run reads committed data. A run with a turn reads a prediction: see `engine/pipeline`. Only its commit proves that
+//! A run without a turn reads committed data. A run with a turn reads a prediction: see `engine/pipeline`. Only its commit proves that
 //! the prediction was right. So if it writes nothing, fails or panics, its outcome is discarded, and the closure runs again.
 
+use std::future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
@@ -66,7 +67,9 @@ pub(crate) enum Run<R, E> {
 }
 
 impl Attempt {
-    pub(crate) async fn first(store: Store) -> Result<Self, Error> {
+    /// Prepares the first run. If the closure is known to write a `key` for which callers wait, it joins them at once, because
+    /// a run without the turn would be wasted.
+    pub(crate) async fn first(store: Store, key: Option<Key>) -> Result<Self, Error> {
         let deadline = store.engine().deadline();
         let queue_deadline =
             deadline.map(|deadline| deadline - Clock::until(deadline) / COMMIT_SHARE_DIVISOR);
@@ -74,7 +77,8 @@ impl Attempt {
         if let Some(read) = store.engine().start_linearizable_read::<()>() {
             read.await?;
         }
-        Ok(Self {
+        let queued_key = key.and_then(|key| Turn::queue_for(store.engine(), &key));
+        let mut attempt = Self {
             store,
             deadline,
             queue_deadline,
@@ -87,7 +91,11 @@ impl Attempt {
             began: None,
             slow_runs: 0,
             slow_time: Duration::ZERO,
-        })
+        };
+        if let Some(key) = queued_key {
+            attempt.take_turn(key, false).await?;
+        }
+        Ok(attempt)
     }
 
     /// Runs `closure`, which returns its result, and its writes if it has any.
@@ -131,8 +139,14 @@ impl Attempt {
     }
 
     /// Prepares the run after an [unconfirmed](Run::Unconfirmed) one.
-    pub(crate) fn run_again(self) -> Waiter<Option<Self>> {
-        Waiter::new(self.wait_for_commits())
+    pub(crate) fn run_again(mut self) -> Waiter<Option<Self>> {
+        // A caller that has queued before its first run may have nothing to write. It must not stop the chain to find that out.
+        if self.runs == 1 {
+            self.turn = None;
+            self.began = None;
+            return Waiter::new(future::ready(Ok(Some(self))));
+        }
+        Waiter::new(async move { self.wait_for_commits().await.map(|()| Some(self)) })
     }
 
     async fn send(mut self, mut command: Command) -> Result<Option<Self>, Error> {
@@ -142,7 +156,7 @@ impl Attempt {
             let mut write = AttributedTransaction::from(command);
             if !prediction.restate(&mut write.transaction, bytes_left) {
                 self.is_too_large = true;
-                return self.wait_for_commits().await;
+                return self.wait_for_commits().await.map(|()| Some(self));
             }
             command = write.into();
         }
@@ -161,7 +175,11 @@ impl Attempt {
             self.note_lost_turn(&key, run_time);
         }
         self.check_patience()?;
+        self.take_turn(key, has_conflicted).await.map(|()| Some(self))
+    }
 
+    /// Waits until the closure can run with the turn of `key`.
+    async fn take_turn(&mut self, key: Key, has_conflicted: bool) -> Result<(), Error> {
         let engine = self.store.engine();
         let turn = Turn::take(engine, key, has_conflicted, self.queue_deadline).await;
         let turn = turn.map_err(|error| {
@@ -174,12 +192,12 @@ impl Attempt {
         let can_chain =
             !self.is_too_large && engine.compares_content() && !turn.has_opaque_link(&self.keys_to_hold);
         self.turn = Some(turn);
-        if can_chain { Ok(Some(self)) } else { self.wait_for_commits().await }
+        if can_chain { Ok(()) } else { self.wait_for_commits().await }
     }
 
     /// Waits until the writes in flight have a result, and lets the next run read committed data. The caller keeps its turn, so
     /// that the chain does not grow meanwhile.
-    async fn wait_for_commits(mut self) -> Result<Option<Self>, Error> {
+    async fn wait_for_commits(&mut self) -> Result<(), Error> {
         self.check_patience()?;
         self.prediction = None;
         if let Some(turn) = &self.turn {
@@ -187,7 +205,7 @@ impl Attempt {
         }
         self.store.engine().check_deadline(self.queue_deadline)?;
         self.reads_committed = true;
-        Ok(Some(self))
+        Ok(())
     }
 
     fn note_lost_turn(&mut self, key: &Key, run_time: Duration) {

@@ -1,7 +1,9 @@
 //! Closures of transactions and updates that compete for the same keys. `src/engine/pipeline/tests/` has the models.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -27,9 +29,7 @@ fn add_one(txn: &mut TableTransaction, table: &Table<u32>) -> Result<u32, Error>
 /// A mirror does not know the guards of its member, so it predicts writes that the test can hold up and refuse there.
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod behind_a_refused_write {
-    use std::pin::Pin;
     use std::sync::atomic::AtomicUsize;
-    use std::task::{Context, Waker};
 
     use crossbeam_channel::Sender;
     use spinney::testing::{Cluster, Mirror};
@@ -413,4 +413,44 @@ fn entries_that_are_too_large_for_a_chain_are_updated_one_after_the_other() {
         }
     });
     assert_eq!(table.get("hot").unwrap().unwrap().len(), 3_040);
+}
+
+#[test]
+fn an_update_waits_for_its_turn_before_its_first_run() {
+    let dir = directory();
+    let store = Store::open(dir.path()).unwrap();
+    let table = store.table::<u32>("/counts").unwrap();
+    let ((has_turn, turn_began), (end_turn, may_end)) = (bounded(1), bounded::<()>(0));
+
+    // The first run conflicts, so the second has the turn.
+    let mut is_first_run = true;
+    let holder = store.transact(|txn| {
+        let count = add_one(txn, &table)?;
+        if std::mem::take(&mut is_first_run) {
+            store.set("/counts/hot", 10)?;
+        } else {
+            has_turn.send(()).unwrap();
+            _ = may_end.recv();
+        }
+        Ok::<_, Error>(count)
+    });
+
+    thread::scope(|scope| {
+        let holder = scope.spawn(move || holder.wait());
+        turn_began.recv().unwrap();
+        let (saw, seen) = bounded(10);
+        let mut add = table.update("hot", move |count| {
+            saw.send(count.unwrap()).unwrap();
+            *count.insert(count.unwrap() + 1)
+        });
+        let mut look = table.update("hot", |count| count.unwrap());
+        for call in [&mut add, &mut look] {
+            assert!(Pin::new(call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+
+        drop(end_turn);
+        assert_eq!((holder.join().unwrap().unwrap(), add.wait().unwrap()), (11, 12));
+        assert_eq!(look.wait().unwrap(), 12);
+        assert_eq!(Vec::from_iter(seen.try_iter()), [11]);
+    });
 }

@@ -28,6 +28,7 @@ mod turns;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -171,6 +172,11 @@ impl Pipeline {
         }
     }
 
+    /// The check of a guard must not wait for the chain, because the chain may wait for that check.
+    fn takes_closures(&self, engine: &Engine) -> bool {
+        self.is_active.load(Ordering::Acquire) && !engine.is_inside_guarded_write()
+    }
+
     /// Submits the write of a closure, unless it is bound to conflict.
     pub(super) fn commit(
         &self,
@@ -180,8 +186,7 @@ impl Pipeline {
         deadline: Deadline,
     ) -> Commit {
         let submit_alone = |command| Commit::Sent(engine.submit_with(command, deadline, SubmitMode::Awaited));
-        // The check of a guard must not wait for the chain, because the chain may wait for that check.
-        if !self.is_active.load(Ordering::Acquire) || engine.is_inside_guarded_write() {
+        if !self.takes_closures(engine) {
             return submit_alone(command);
         }
 
@@ -340,6 +345,15 @@ impl PipelineState {
 }
 
 impl Turn {
+    /// Returns the key at or above `written` for which callers wait, if a closure that writes there has to join them.
+    pub(crate) fn queue_for(engine: &Engine, written: &Key) -> Option<Key> {
+        let pipeline = engine.pipeline();
+        if !pipeline.takes_closures(engine) || engine.check_process().is_err() {
+            return None;
+        }
+        pipeline.state.lock().turns.find_contended(iter::once(written)).cloned()
+    }
+
     /// Waits until it is this caller's turn at `key`, and the chain may grow. If the caller `has_conflicted`, the key stays contended.
     pub(crate) async fn take(
         engine: &Engine,

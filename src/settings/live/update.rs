@@ -117,7 +117,7 @@ impl OpenSettings {
     fn update(self, editor: Editor) -> Waiter<Index> {
         Waiter::new(async move {
             let (shared, store) = self.parts();
-            let mut next = Some(Attempt::first(store.clone()).await?);
+            let mut next = Some(Attempt::first(store.clone(), Some(shared.dir.clone())).await?);
             while let Some(mut attempt) = next {
                 let run = attempt.run(|store, view| {
                     let command =

@@ -391,7 +391,9 @@ impl<T: PartialEq> Table<T> {
             Err(error) => return Waiter::new(future::ready(Err(error))),
         };
         let table = self.clone();
-        Waiter::new(self.store.transact(move |txn| txn.update_key(&table, &key, &mut edit)))
+        let written = Some(key.clone());
+        let body = move |txn: &mut TableTransaction| txn.update_key(&table, &key, &mut edit);
+        Waiter::new(self.store.transact_at(written, body))
     }
 }
 

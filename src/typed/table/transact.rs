@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use super::{TableTransaction, current_run};
+use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::store::attempt::{Attempt, Run};
 use crate::store::{Store, Waiter, block_for, block_on};
@@ -55,7 +56,12 @@ impl Store {
         F: FnMut(&mut TableTransaction) -> Result<R, E>,
         E: From<Error>,
     {
-        let first = current_run::refuse_write(self).map(|()| Attempt::first(self.clone()));
+        self.transact_at(None, body)
+    }
+
+    /// Like [`Store::transact`], for a `body` that may be known to write `key`.
+    pub(super) fn transact_at<R, F>(&self, key: Option<Key>, body: F) -> Transact<R, F> {
+        let first = current_run::refuse_write(self).map(|()| Attempt::first(self.clone(), key));
         Transact { body, result: None, step: Waiter::new(async move { first?.await.map(Some) }) }
     }
 }
