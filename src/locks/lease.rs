@@ -14,10 +14,11 @@ use super::renewer::{CallFuture, LeaseListener, RenewerHandle};
 use super::service::{self, StoreBackend};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::Transaction;
 use crate::state::watch::Watch;
-use crate::store::{IntoValue, Store, Waiter};
+use crate::store::{IntoValue, Store, View, Waiter};
 
 /// Keys that expire together unless this process renews them, from [`Store::lease`].
 ///
@@ -164,7 +165,12 @@ impl Lease {
     /// After each put, the waiter checks all keys of the lease. So if a lease gets thousands of keys, put them before
     /// you wait.
     pub fn lost(&self) -> Waiter<Loss> {
-        let listener = self.listen();
+        self.lost_with(None)
+    }
+
+    /// Like [`Lease::lost`], but a change of `file` counts as a loss, too.
+    pub(super) fn lost_with(&self, file: Option<Node>) -> Waiter<Loss> {
+        let listener = self.listen().map(|listener| LossListener { file, ..listener });
         Waiter::new(async move {
             let Ok(mut listener) = listener else { return Ok(Loss::Closed) };
             Ok(poll_fn(|context| listener.poll(context)).await)
@@ -172,7 +178,11 @@ impl Lease {
     }
 
     pub(super) fn listen(&self) -> Result<LossListener, Error> {
-        Ok(LossListener { listener: self.0.handle()?.listen(), watches: BTreeMap::new() })
+        Ok(LossListener { listener: self.0.handle()?.listen(), watches: BTreeMap::new(), file: None })
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.0.store
     }
 
     /// Checks whether the lease has expired or lost a key, and returns its status.
@@ -240,6 +250,8 @@ impl fmt::Debug for Lease {
 pub(super) struct LossListener {
     listener: LeaseListener<StoreBackend>,
     watches: BTreeMap<Key, Watch>,
+    /// See [`Lease::lost_with`].
+    file: Option<Node>,
 }
 
 impl LossListener {
@@ -250,7 +262,9 @@ impl LossListener {
         let handle = &self.listener.handle;
 
         // Keep exactly one watch for each current key of the lease.
-        let keys = handle.keys();
+        let mut keys = handle.keys();
+        keys.extend(self.file.as_ref().map(|file| file.key().clone()));
+        keys.sort();
         self.watches.retain(|key, _| keys.binary_search(key).is_ok());
         for key in keys {
             if !self.watches.contains_key(&key)
@@ -271,6 +285,13 @@ impl LossListener {
         }
 
         // The watches were started before this check, so no deletion is missed.
-        handle.status().loss.map_or(Poll::Pending, Poll::Ready)
+        let file_loss = || loss_of_file(self.file.as_ref()?, &handle.renewer.backend.store.view());
+        handle.status().loss.or_else(file_loss).map_or(Poll::Pending, Poll::Ready)
     }
+}
+
+/// Returns a loss unless `view` has exactly this version of `file`.
+pub(super) fn loss_of_file(file: &Node, view: &View) -> Option<Loss> {
+    let is_unchanged = view.root().descendant(file.key()).is_some_and(|stored| stored.is_same_version(file));
+    (!is_unchanged).then(|| Loss::Deleted { key: file.key().clone(), index: view.index() })
 }

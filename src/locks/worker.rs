@@ -25,6 +25,11 @@ impl Worker {
         service::check_ttl(store, ttl, Some(dir))
     }
 
+    /// Returns the contenders in `dir` whose deletion is in flight. It is applied before any later write of this store.
+    pub(crate) fn released(store: &Store, dir: &Key) -> Vec<Key> {
+        service::released(store, dir)
+    }
+
     pub(crate) fn new(store: &Store, dir: &Key, ttl: Duration, name: &str) -> Result<Self, Error> {
         let lease = Lease::start(store, ttl, LeaseKind::Worker, Some(dir))?;
         let id = new_id(store.now());

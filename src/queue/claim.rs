@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Queue, SharedQueue, layout};
-use crate::base::model::ids::Index;
 use crate::base::node::Node;
 use crate::base::node::ticket::Ticket;
 use crate::error::{Error, Loss};
@@ -29,19 +28,19 @@ pub struct Claim<T> {
     task: T,
     id: String,
     group: Option<String>,
-    /// It is dropped before `lock`, so that the task has returned before its contender goes.
     held: HeldTicket,
-    lock: Lock,
 }
 
-/// The ticket of a claim. Dropping it returns the task.
+/// The ticket of a claim. Dropping it returns the task, before its contender goes.
 struct HeldTicket {
-    queue: Arc<SharedQueue>,
     /// The file that the claim has written.
     file: Node,
-    contender: Index,
+    lock: Lock,
+    shared_contender: Option<Arc<Lock>>,
     attempts_max: Option<u32>,
     ending: Ending,
+    /// It is dropped last, because the last handle can remove only a directory whose contenders are released.
+    queue: Arc<SharedQueue>,
 }
 
 /// What a dropped [`HeldTicket`] has to write.
@@ -52,17 +51,20 @@ enum Ending {
 }
 
 impl<T> Claim<T> {
-    pub(super) fn new(queue: &Queue<T>, task: T, file: Node, lock: Lock) -> Self {
+    /// `is_shared` tells whether `contender` may keep other claims alive.
+    pub(super) fn new(queue: &Queue<T>, task: T, file: Node, contender: Arc<Lock>, is_shared: bool) -> Self {
+        let Ticket { id, group, token, .. } = Ticket::of(&file);
+        let id = names::decode(id).into_owned();
+        let group = group.map(|group| names::decode(group).into_owned());
         let held = HeldTicket {
-            queue: Arc::clone(&queue.shared),
+            lock: contender.for_claim(file.clone(), token),
             file,
-            contender: lock.token(),
+            shared_contender: is_shared.then_some(contender),
             attempts_max: queue.attempts_max,
             ending: Ending::Lost,
+            queue: Arc::clone(&queue.shared),
         };
-        let Ticket { id, group, token, .. } = held.ticket();
-        let group = group.map(|group| names::decode(group).into_owned());
-        Self { task, id: names::decode(id).into_owned(), group, lock: lock.with_token(token), held }
+        Self { task, id, group, held }
     }
 
     /// The task.
@@ -94,14 +96,14 @@ impl<T> Claim<T> {
     /// Waits until the claim can no longer be finished: it has expired or ended, or the task was cancelled, reverted or removed.
     #[doc(alias = "cancelled")]
     pub fn lost(&self) -> Waiter<Loss> {
-        self.lock.lost()
+        self.lock().lost()
     }
 
     /// The lock that stands for this claim. Its [token](Lock::token) can fence other resources, because it is greater than
     /// that of each earlier claim of the task.
     #[must_use = "the claim is held whether or not its lock is used"]
     pub fn lock(&self) -> &Lock {
-        &self.lock
+        &self.held.lock
     }
 
     /// Returns the task to its place, without using an attempt and without a pause. Call it when the process shuts down.
@@ -113,18 +115,16 @@ impl<T> Claim<T> {
     #[doc(alias = "nack", alias = "requeue")]
     pub fn release(mut self) -> Waiter<()> {
         self.held.ending = Ending::Released;
-        let claim = (self.held, self.lock);
+        let held = self.held;
         Waiter::new(async move {
-            // The whole tuple must move into the future, which keeps the order in which its fields are dropped.
-            let claim = claim;
-            if let Some(write) = claim.0.last_write() {
-                claim.0.queue.dispatcher()?.end_claim(claim.0.contender, None);
-                match claim.0.queue.store.engine().submit(Command::Transaction(write)).await {
+            if let Some(write) = held.last_write() {
+                held.queue.dispatcher()?.end_claim(&held.file, None);
+                match held.queue.store.engine().submit(Command::Transaction(write)).await {
                     Ok(()) | Err(Error::CompareFailed { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
-            drop(claim);
+            drop(held);
             Ok(())
         })
     }
@@ -136,7 +136,7 @@ impl HeldTicket {
     }
 
     fn is_stored_as(&self, file: Option<&Node>) -> bool {
-        file.is_some_and(|file| file.modified() == self.file.modified() && file.value() == self.file.value())
+        file.is_some_and(|file| file.is_same_version(&self.file))
     }
 
     /// Returns the write that returns the task, or `None` if the claim has ended in another way.
@@ -157,7 +157,7 @@ impl HeldTicket {
 impl Drop for HeldTicket {
     fn drop(&mut self) {
         if let Some(dispatcher) = self.queue.dispatcher.get() {
-            dispatcher.end_claim(self.contender, self.last_write());
+            dispatcher.end_claim(&self.file, self.last_write());
         }
     }
 }
@@ -209,22 +209,22 @@ impl TableTransaction {
         self.end_claim(claim, |txn| txn.put_file(claim.held.file.key(), next.text(), Role::InQueue))
     }
 
-    /// Adds `writes` and the deletion of the claim's contender, on the condition that the claim is held.
+    /// Adds `writes` and the deletion of the claim's own contender, on the condition that the claim is held.
     fn end_claim<T>(
         &mut self,
-        Claim { held, lock, .. }: &Claim<T>,
+        Claim { held, .. }: &Claim<T>,
         writes: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let store = &held.queue.store;
-        let stored = self.read(store, held.file.key())?;
-        self.check_held(lock)?;
+        let lock = &held.lock;
+        let stored = self.read(&held.queue.store, held.file.key())?;
+        self.check_contender(lock)?;
         if !held.is_stored_as(stored.as_ref()) {
             let loss = Loss::Deleted { key: held.file.key().clone(), index: self.view().index() };
             return Err(Error::LeaseLost { key: lock.key().clone(), loss });
         }
         self.all_or_nothing(|txn| {
             writes(txn)?;
-            txn.delete_unchecked(lock.key())
+            if held.shared_contender.is_some() { Ok(()) } else { txn.delete_unchecked(lock.key()) }
         })
     }
 }

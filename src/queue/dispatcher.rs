@@ -1,10 +1,10 @@
 //! [`Dispatcher`]: runs the [`Matcher`] of one queue in one store, with a watch and two timers.
 //!
 //! The watch serves all workers of the queue. Its callback does not depend on any of them being polled. The timers are set only
-//! while a task is on its way to a worker, or a worker waits for a delayed task, so an idle queue wakes no thread.
+//! while tasks are being claimed or ended, or a worker waits for a delayed task, so an idle queue wakes no thread.
 
+use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
-use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -13,17 +13,19 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::layout::{Layout, QueueView, SentClaim};
+use super::contenders::{ContenderChoice, SharedContenders};
+use super::layout::{Layout, QueueView, SentClaim, StoredTask};
 use super::line::{Decoder, Line, Place};
 use super::matcher::{Call, Matcher};
 use super::returns::Returns;
-use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::ids::Timestamp;
 use crate::base::node::Node;
 use crate::base::os::calls::host_name;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::engine::{SubmitMode, TimerHandle, wake_all};
 use crate::error::Error;
-use crate::state::tree::{Purpose, Transaction};
+use crate::locks::{Lock, Worker};
+use crate::state::tree::Transaction;
 use crate::state::watch::Subscription;
 use crate::store::{Service, Store};
 
@@ -58,7 +60,7 @@ pub(super) struct Dispatcher {
     /// Tells operators who runs a task.
     pub(super) worker_name: String,
     pub(super) returns: Arc<Returns>,
-    calls: AtomicU64,
+    numbers: AtomicU64,
     handles: AtomicUsize,
     state: Mutex<DispatcherState>,
     /// It also keeps the line from holding on to the tickets of finished tasks.
@@ -72,12 +74,7 @@ struct DispatcherState {
     /// It is left to run out, because the timer thread would otherwise start for each task.
     next_tick: Option<TimerHandle>,
     unreadable_warning: Option<ProblemSlot>,
-    /// The contenders of the claims that this store's workers have received.
-    held: BTreeSet<Index>,
-    /// Those of `held` whose ticket another writer has changed. Deleting them lets their locks report the loss.
-    void: BTreeSet<Index>,
-    /// Those of `void` whose deletion has not been sent since the last tick.
-    unsent: Vec<Index>,
+    contenders: SharedContenders,
 }
 
 /// The state of a dispatcher, after its line has followed `queue`.
@@ -95,6 +92,8 @@ pub(super) struct Reserved {
     /// The version of the queue in which the task was free.
     pub(super) queue: QueueView,
     pub(super) now: Timestamp,
+    pub(super) contender: ContenderChoice,
+    ttl: Duration,
     sent: Option<SentClaim>,
     is_ended: bool,
 }
@@ -126,7 +125,7 @@ impl Dispatcher {
             layout: layout.clone(),
             worker_name: worker_name(store),
             returns: Arc::default(),
-            calls: AtomicU64::new(0),
+            numbers: AtomicU64::new(0),
             handles: AtomicUsize::new(0),
             subscription: OnceLock::new(),
             state: Mutex::new(DispatcherState {
@@ -135,9 +134,7 @@ impl Dispatcher {
                 alarm: None,
                 next_tick: None,
                 unreadable_warning: None,
-                held: BTreeSet::new(),
-                void: BTreeSet::new(),
-                unsent: Vec::new(),
+                contenders: SharedContenders::default(),
             }),
         });
         let listener = Listener(Arc::downgrade(&dispatcher));
@@ -159,13 +156,19 @@ impl Dispatcher {
 
     pub(super) fn new_call(&self, decoder: Decoder) -> Result<Call, Error> {
         self.store.engine().check_process()?;
-        Ok(Call { number: self.calls.fetch_add(1, Ordering::Relaxed), decoder, stalls: 0 })
+        Ok(Call { number: self.next_number(), decoder, stalls: 0 })
     }
 
-    /// Reserves a task for `call`. If there is none, `waker` is woken when the call should ask again.
+    /// Returns a number that is greater than each earlier one.
+    pub(super) fn next_number(&self) -> u64 {
+        self.numbers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Reserves a task for `call`, whose claim will have this `ttl`. If there is none, `waker` is woken when the call should ask again.
     pub(super) fn reserve(
         self: &Arc<Self>,
         call: Call,
+        ttl: Duration,
         waker: Option<&Waker>,
     ) -> Poll<Result<Reserved, Error>> {
         // The view is taken under the lock, so the callback of any later change finds the waker.
@@ -187,6 +190,8 @@ impl Dispatcher {
             place,
             queue: queue.clone(),
             now: *now,
+            contender: state.contenders.choose(queue, ttl, state.matcher.claims_in_flight()),
+            ttl,
             sent: None,
             is_ended: false,
         });
@@ -203,14 +208,16 @@ impl Dispatcher {
         }
     }
 
-    /// Stops following the claim with this `contender`, and stores what becomes of its task.
-    pub(super) fn end_claim(&self, contender: Index, write: Option<Transaction>) {
-        if self.is_usable() {
-            let mut state = self.state.lock();
-            state.held.remove(&contender);
-            state.void.remove(&contender);
-            drop(state);
+    /// Ends the claim that has written `ticket`, and stores what becomes of its task.
+    pub(super) fn end_claim(self: &Arc<Self>, ticket: &Node, write: Option<Transaction>) {
+        if !self.is_usable() {
+            return;
+        }
+        self.state.lock().contenders.let_go(ticket);
+        if write.is_some() {
             self.returns.send(&self.store, write, SubmitMode::Normal);
+            // This sets the timer for a sweep, in case the write fails.
+            self.dispatch(self.current());
         }
     }
 
@@ -224,12 +231,13 @@ impl Dispatcher {
         if !self.is_usable() {
             return;
         }
+        let released = Worker::released(&self.store, &self.layout.workers);
         let mut current = self.current();
         if let Decoder::Closure(_) = decoder {
             current.state.matcher.line.forget(decoder);
         }
         let is_last = self.handles.fetch_sub(1, Ordering::Relaxed) == 1;
-        let cleanup = is_last.then(|| current.queue.cleanup()).flatten();
+        let cleanup = is_last.then(|| current.queue.cleanup(&released)).flatten();
         self.dispatch(current);
         self.returns.send(&self.store, cleanup, SubmitMode::Normal);
     }
@@ -243,12 +251,8 @@ impl Dispatcher {
         let mut state = self.state.lock();
         let queue = self.layout.view(self.store.view().root());
         let now = self.store.now();
-        for contender in state.matcher.line.follow(&queue, now) {
-            if state.held.contains(&contender) && queue.worker(contender).is_some() {
-                state.void.insert(contender);
-                state.unsent.push(contender);
-            }
-        }
+        state.matcher.line.follow(&queue, now);
+        state.contenders.note_change();
         Current { state, queue, now }
     }
 
@@ -266,7 +270,7 @@ impl Dispatcher {
             state.alarm =
                 next_wake.and_then(|time| Some((time, engine.timer_at(time + ROUNDING, ring).ok()?)));
         }
-        if state.next_tick.is_none() && (state.matcher.needs_tick() || !state.void.is_empty()) {
+        if state.next_tick.is_none() && (state.matcher.needs_tick() || state.contenders.needs_sweep()) {
             state.next_tick = engine.timers().after(TICK, self.action(Self::tick)).ok();
         }
 
@@ -288,31 +292,23 @@ impl Dispatcher {
 
     fn tick(self: &Arc<Self>) {
         let mut current = self.current();
-        let Current { state, queue, .. } = &mut current;
-        state.next_tick = None;
-        state.void.retain(|contender| queue.worker(*contender).is_some());
-        state.unsent = Vec::from_iter(state.void.iter().copied());
-        let (woken, undone) = current.state.matcher.tick(current.now);
-        self.end_void_claims(current);
-        self.returns.send(&self.store, undone, SubmitMode::Background);
+        let Current { state, queue, now } = &mut current;
+        let DispatcherState { matcher, contenders, next_tick, .. } = &mut **state;
+        *next_tick = None;
+        let (woken, mut returns) = matcher.tick(*now);
+        returns.extend(contenders.sweep(matcher, queue, *now));
+        self.dispatch(current);
+        self.returns.send(&self.store, returns, SubmitMode::Background);
         wake_all(woken);
     }
 
-    /// Dispatches, and deletes the contenders of void claims. The next tick tries again, in case a deletion fails.
-    fn end_void_claims(self: &Arc<Self>, mut current: Current<'_>) {
-        let unsent = std::mem::take(&mut current.state.unsent);
-        let void = Vec::from_iter(
-            unsent.into_iter().filter_map(|contender| current.queue.worker(contender)).cloned(),
-        );
-        self.dispatch(current);
-
-        let engine = self.store.engine();
-        for contender in void {
-            if let Ok(command) =
-                self.store.txn().purpose(Purpose::Cleanup).delete(contender.key()).into_command()
-            {
-                drop(engine.submit_with::<()>(command, engine.deadline(), SubmitMode::Background));
-            }
+    /// Follows a change of the queue, unless no call waits for it and a tick will do so.
+    fn on_change(self: &Arc<Self>) {
+        let state = self.state.lock();
+        let is_needed = state.matcher.has_sleeping_calls() || state.next_tick.is_none();
+        drop(state);
+        if is_needed {
+            self.dispatch(self.current());
         }
     }
 
@@ -387,17 +383,28 @@ impl Reserved {
         dispatcher.dispatch(current);
     }
 
-    /// Ends the reservation after the claim with this `contender` was applied. Returns the file of the ticket, unless the claim
-    /// has ended already, or is being taken back.
-    pub(super) fn receive(mut self, contender: Index) -> Option<Node> {
+    /// Ends the reservation after the shared `contender` has turned out to be lost.
+    pub(super) fn retire(self, contender: &Lock) {
+        self.dispatcher.state.lock().contenders.retire(contender);
+    }
+
+    /// Ends the reservation after its claim was applied under `contender`. Returns the file of the ticket, unless the claim has
+    /// ended already, or is being taken back.
+    pub(super) fn receive(mut self, contender: &Arc<Lock>) -> Option<Node> {
         let mut current = self.dispatcher.current();
         let Current { state, queue, .. } = &mut current;
         state.matcher.races.note_win();
-        let task = queue.task(self.place.1)?;
-        task.holder.filter(|holder| holder.created() == contender)?;
+        let is_own =
+            |task: &StoredTask<'_>| self.sent.as_ref().is_some_and(|sent| sent.has_written(task.file));
+        let task = queue.task(self.place.1).filter(|task| task.holder.is_some()).filter(is_own)?;
         let file = state.matcher.unreserve(self.place, self.call).then(|| task.file.clone())?;
 
-        state.held.insert(contender);
+        if matches!(self.contender, ContenderChoice::NewShared) {
+            state.contenders.add(contender, self.ttl);
+        }
+        if self.contender.is_shared() {
+            state.contenders.hold(&file);
+        }
         self.is_ended = true;
         self.dispatcher.dispatch(current);
         Some(file)
@@ -420,9 +427,7 @@ impl Drop for Reserved {
 
 impl Listener {
     fn on_change(&self) {
-        if let Some(dispatcher) = self.0.upgrade() {
-            dispatcher.end_void_claims(dispatcher.current());
-        }
+        self.0.upgrade().iter().for_each(Dispatcher::on_change);
     }
 }
 

@@ -3,12 +3,13 @@
 //! ```text
 //!   tasks/ID                       the task, as an entry of a table
 //!   order/00000000000000000017     its *ticket*, created in order, with all its state: see `base/node/ticket.rs`
-//!   workers/00000000000000000021   a contender for each claim, with the worker's name
+//!   workers/00000000000000000021   the *contender* that keeps a claim alive, with the worker's name
 //!   claims/_retried                rewritten whenever a task returns to its group
 //!   claims/00000000000000000017    `1 ATTEMPTS TOKEN`: the latest claim by a worker of 0.11
 //! ```
 //! A claim creates its contender and rewrites the ticket in one write, so the contender is named after the index before the
-//! ticket's. The claim counts only while that key exists, and such a key never returns.
+//! ticket's. A claim that shares an earlier contender names it in the ticket instead: see `contenders.rs`. A claim counts only
+//! while its contender exists, and such a key never returns.
 //!
 //! Each write requires that the ticket is unchanged. That is why a plan from a stale view is safe.
 
@@ -16,10 +17,10 @@ use std::sync::Arc;
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{InOrderName, Key};
+use crate::base::node::Node;
 use crate::base::node::contender::{contender_id, decode_contender};
 use crate::base::node::meaning::{CLAIMS_NAME, RETRIED_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::node::ticket::{Status, Ticket};
-use crate::base::node::{Children, Node};
 use crate::error::Error;
 use crate::state::tree::{
     Check, Delete, Expect, Facts, Operation, Purpose, PutCommand, Role, Transaction, Value,
@@ -75,6 +76,10 @@ pub(super) struct SentClaim {
 }
 
 impl SentClaim {
+    pub(super) fn has_written(&self, file: &Node) -> bool {
+        file.value() == self.text.as_bytes()
+    }
+
     /// Returns the write that takes the claim back.
     pub(super) fn undo(&self) -> Transaction {
         end_claim(&self.key, self.text.as_bytes(), Ticket::parse(&self.text).released())
@@ -116,9 +121,11 @@ impl QueueView {
     }
 
     /// Returns the write that removes the directories of a drained queue. That of the tickets stays, because it records that
-    /// this is a queue, and so keeps an import from bringing finished tasks back.
-    pub(super) fn cleanup(&self) -> Option<Transaction> {
-        let is_empty = |dir: &&Node| dir.entries().is_some_and(Children::is_empty);
+    /// this is a queue, and so keeps an import from bringing finished tasks back. The deletions of the `released` contenders come first.
+    pub(super) fn cleanup(&self, released: &[Key]) -> Option<Transaction> {
+        let is_empty = |dir: &&Node| {
+            dir.entries().is_some_and(|all| all.iter().all(|child| released.contains(child.key())))
+        };
         self.order.as_ref().filter(is_empty).filter(|order| order.facts().role() == Some(Role::QueuePart))?;
         let mut unused =
             Vec::from_iter([&self.tasks, &self.claims, &self.workers].into_iter().flatten().filter(is_empty));
@@ -150,9 +157,11 @@ impl QueueView {
         let mut ticket = Ticket::of(file);
         let claim_of_0_11 = self.claims.as_ref().and_then(|claims| claims.child(file.name()));
 
-        let holder = if let Status::Claimed(claim) = ticket.status {
+        let holder = if let Status::Claimed { shares: Some(contender), .. } = ticket.status {
+            self.worker(contender)
+        } else if let Status::Claimed { id, .. } = ticket.status {
             let worker = self.worker(Index::new(file.modified().get().saturating_sub(1)));
-            worker.filter(|worker| contender_id(worker.value()) == Some(claim))
+            worker.filter(|worker| contender_id(worker.value()) == Some(id))
         } else if let Some(record) = claim_of_0_11
             && let Some(claimed) = ticket.with_claim_of_0_11(record.text().unwrap_or_default())
         {
@@ -203,7 +212,7 @@ impl Layout {
         QueueView::of(root.descendant(&self.dir))
     }
 
-    /// Returns the part of a claim that follows the creation of its contender.
+    /// Returns the write of a claim, without the creation or the check of its contender.
     pub(super) fn claim(
         &self,
         queue: &QueueView,
@@ -255,7 +264,7 @@ impl Layout {
         Ok(Some(write))
     }
 
-    /// Returns the write that removes the task `id`, or `None` if nothing is left of it. Deleting the contender tells its worker.
+    /// Returns the write that removes the task `id`, or `None` if nothing is left of it.
     pub(super) fn cancel(
         &self,
         queue: &QueueView,
@@ -266,7 +275,8 @@ impl Layout {
         if let Some(task) = task {
             write.checks = self.conditions(task)?;
             write.operations.extend(task.claim_of_0_11.into_iter().chain([task.file]).map(delete));
-            if let Some(holder) = task.holder {
+            // A worker of 0.11 watches only its contender. Any other contender may keep further claims alive.
+            if let Some(holder) = task.holder.filter(|_| task.claim_of_0_11.is_some()) {
                 write.checks.push(Check { key: holder.key().clone(), expect: Expect::Present });
                 write.operations.push(delete(holder));
             }
@@ -291,7 +301,7 @@ impl Layout {
 }
 
 /// Returns the write that ends the claim which has stored `claimed` at `key`. The worker need not know whether that claim was
-/// applied, because the value has the claim's random id.
+/// applied, because the value is unique to the claim.
 pub(super) fn end_claim(key: &Key, claimed: &[u8], next: Ticket<'_>) -> Transaction {
     Transaction {
         checks: vec![Check { key: key.clone(), expect: Expect::Value(Value::new(claimed)) }],

@@ -45,8 +45,8 @@ pub(super) struct Line {
     ids: BTreeSet<(u64, u64)>,
     hasher: RandomState,
     groups: HashMap<Arc<str>, Group>,
-    /// The tickets of the running tasks, by the indexes of their contenders.
-    holders: BTreeMap<u64, u64>,
+    /// The index of the contender of each running task, with its ticket.
+    holders: BTreeSet<(Index, u64)>,
     failed: usize,
     /// The place of the newest task without a due time.
     last_push: Place,
@@ -88,13 +88,12 @@ struct Unreadable {
 }
 
 impl Line {
-    /// Catches up with `queue`. Returns the contenders whose claims have ended.
-    pub(super) fn follow(&mut self, queue: &QueueView, now: Timestamp) -> Vec<Index> {
+    /// Catches up with `queue`.
+    pub(super) fn follow(&mut self, queue: &QueueView, now: Timestamp) {
         let seen = std::mem::take(&mut self.seen);
-        let mut ended = Vec::new();
         for (old, new) in changed(&seen.order, &queue.order) {
             if let Some(number) = new.or(old).and_then(number_of) {
-                ended.extend(self.update(number, new.and_then(|file| queue.read(file)), now));
+                self.update(number, new.and_then(|file| queue.read(file)), now);
             }
         }
 
@@ -102,7 +101,7 @@ impl Line {
         let claims = changed(&seen.claims, &queue.claims);
         let mut others = Vec::from_iter(claims.filter_map(|(old, new)| number_of(new.or(old)?)));
         let workers = changed(&seen.workers, &queue.workers).filter_map(|(old, _)| number_of(old?));
-        others.extend(workers.filter_map(|worker| self.holders.get(&worker)));
+        others.extend(workers.flat_map(|worker| self.running_under(Index::new(worker))));
 
         // An operator may have repaired an unreadable task.
         if seen.tasks.is_some() {
@@ -110,17 +109,21 @@ impl Line {
             others.extend(entries.filter_map(|entry| Some(self.find(queue, entry.name())?.number())));
         }
         for number in others {
-            ended.extend(self.update(number, queue.task(number), now));
+            self.update(number, queue.task(number), now);
         }
 
         self.unreadable.retain(|_, unreadable| !unreadable.places.is_empty());
         let tasks = queue.tasks.clone().filter(|_| self.has_unreadable());
         self.seen = QueueView { tasks, ..queue.clone() };
-        ended
     }
 
-    /// Indexes the ticket `number` anew. Returns the contender of its claim if that has ended.
-    fn update(&mut self, number: u64, task: Option<StoredTask<'_>>, now: Timestamp) -> Option<Index> {
+    /// Iterates over the tickets of the tasks that run under the contender with this index.
+    pub(super) fn running_under(&self, contender: Index) -> impl Iterator<Item = u64> {
+        self.holders.range((contender, 0)..=(contender, u64::MAX)).map(|(_, number)| *number)
+    }
+
+    /// Indexes the ticket `number` anew.
+    fn update(&mut self, number: u64, task: Option<StoredTask<'_>>, now: Timestamp) {
         let old = self.remove(number);
         let new = task.map(|task| self.slot(number, &task, old.as_ref(), now));
 
@@ -133,16 +136,11 @@ impl Line {
             self.ids.extend(new_id);
         }
 
-        let [old_holder, new_holder] = [&old, &new].map(|slot| match slot.as_ref()?.phase {
-            Phase::Running { holder } => Some(holder),
-            Phase::Waiting | Phase::Failed => None,
-        });
         let groups = [old.and_then(|old| old.group), new.as_ref().and_then(|new| new.group.clone())];
         if let Some(new) = new {
             self.insert(number, new);
         }
         groups.iter().flatten().for_each(|group| self.update_group(group));
-        old_holder.filter(|_| old_holder != new_holder)
     }
 
     /// The number of tasks that are neither finished nor failed.
@@ -237,7 +235,7 @@ impl Line {
         let phase = match (task.holder, ticket.status) {
             (Some(holder), _) => Phase::Running { holder: holder.created() },
             (None, Status::Failed(_)) => Phase::Failed,
-            (None, Status::Waiting | Status::Claimed(_)) => Phase::Waiting,
+            (None, Status::Waiting | Status::Claimed { .. }) => Phase::Waiting,
         };
         let group = ticket.group.map(|group| match self.groups.get_key_value(group) {
             Some((shared, _)) => Arc::clone(shared),
@@ -257,7 +255,7 @@ impl Line {
         match slot.phase {
             Phase::Waiting if slot.group.is_none() => self.enter((slot.time, number)),
             Phase::Waiting => {}
-            Phase::Running { holder } => drop(self.holders.insert(holder.get(), number)),
+            Phase::Running { holder } => drop(self.holders.insert((holder, number))),
             Phase::Failed => self.failed += 1,
         }
         if let Some(name) = slot.group.as_ref().filter(|_| slot.phase != Phase::Failed) {
@@ -273,7 +271,7 @@ impl Line {
         let slot = self.slots.remove(&number)?;
         match slot.phase {
             Phase::Waiting => self.leave((slot.time, number)),
-            Phase::Running { holder } => drop(self.holders.remove(&holder.get())),
+            Phase::Running { holder } => drop(self.holders.remove(&(holder, number))),
             Phase::Failed => self.failed -= 1,
         }
         if let Some(group) = slot.group.as_ref().and_then(|name| self.groups.get_mut(name))

@@ -130,7 +130,7 @@ impl Listing {
                 Status::Failed(_) => counts.failed += 1,
                 _ if ticket.is_delayed(self.now) => counts.delayed += 1,
                 _ if is_blocked => counts.ready += 1,
-                Status::Waiting | Status::Claimed(_) => {
+                Status::Waiting | Status::Claimed { .. } => {
                     counts.ready += 1;
                     counts.oldest_ready_age =
                         counts.oldest_ready_age.max(Some(self.now.since(ticket.ready_at())));
@@ -155,7 +155,7 @@ impl Listing {
             (Some(worker), _) => TaskState::Running { worker },
             (None, Status::Failed(reason)) => TaskState::Failed { reason: reason.to_owned() },
             _ if ticket.is_delayed(self.now) => TaskState::Delayed { until: ticket.ready_at() },
-            (None, Status::Waiting | Status::Claimed(_)) => TaskState::Ready,
+            (None, Status::Waiting | Status::Claimed { .. }) => TaskState::Ready,
         };
         let id = names::decode(ticket.id).into_owned();
         let group = ticket.group.map(|group| names::decode(group).into_owned());

@@ -80,9 +80,21 @@ impl Matcher {
         Some(place)
     }
 
+    pub(super) fn claims_in_flight(&self) -> usize {
+        self.reservations.len()
+    }
+
+    pub(super) fn is_reserved(&self, ticket_number: u64) -> bool {
+        self.reservations.keys().any(|(_, number)| *number == ticket_number)
+    }
+
+    pub(super) fn has_sleeping_calls(&self) -> bool {
+        !self.asleep.is_empty()
+    }
+
     /// Returns how many more claims may be sent now.
     pub(super) fn room(&self) -> usize {
-        CLAIMS_IN_FLIGHT_MAX.saturating_sub(self.reservations.len())
+        CLAIMS_IN_FLIGHT_MAX.saturating_sub(self.claims_in_flight())
     }
 
     /// Records the claim that `call` is about to send. Returns false if its reservation has ended.
@@ -173,7 +185,7 @@ impl Matcher {
 
     /// Returns when [`Matcher::wake`] has to be called even if nothing changes.
     pub(super) fn next_wake(&self, now: Timestamp) -> Option<Timestamp> {
-        let due = self.line.next_due(now).filter(|_| !self.asleep.is_empty());
+        let due = self.line.next_due(now).filter(|_| self.has_sleeping_calls());
         due.into_iter().chain(self.hesitates_until).min()
     }
 

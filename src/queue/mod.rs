@@ -20,20 +20,23 @@
 //                │                  │
 //            dispatcher ── returns                       one for each queue in a store: a watch, timers and a lock
 //                │
+//            contenders                                  which claims share the key that keeps them alive
+//                │
 //             matcher ── races                           which call tries which task
 //                │
 //              line                                      which tasks can go out, in which order
 //                │
 //             layout ── base/node/ticket.rs              the keys, the state of a task, and the writes
 //
-// The last three rows are pure, and `tests.rs` runs them under faults. A task takes three writes: push, claim and finish.
+// The last four rows are pure, and `tests.rs` runs them under faults. A task takes three writes: push, claim and finish.
 // A waiting worker writes nothing.
 //
 // Invariants:
-// - A task is claimed only if the contender of its last claim is gone, and such a key never returns.
-// - A task is finished, retried or failed only while the contender of its claim exists, and that write deletes the contender.
+// - A task is claimed only if its last claim has ended or that claim's contender is gone, and such a key never returns.
+// - A task is finished, retried or failed only while the contender of its claim exists, and its ticket is as the claim wrote it.
 
 mod claim;
+mod contenders;
 mod dispatcher;
 mod layout;
 mod line;

@@ -7,10 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
+use super::contenders::{ContenderChoice, SharedContenders};
 use super::layout::{self, Step};
 use super::line::Place;
 use super::listing::Listing;
 use super::matcher::{CLAIMS_IN_FLIGHT_MAX, Call, Matcher};
+use super::worker::Contender;
 use super::*;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::random::Random;
@@ -28,6 +30,8 @@ const GROUPS: [&str; 3] = ["a", "b", "c"];
 /// The process that cannot read the tasks whose numbers are multiples of [`NEW_KIND`].
 const OLD_PROCESS: usize = 0;
 const NEW_KIND: u64 = 7;
+
+const TTL: Duration = Duration::from_hours(1);
 
 const DECODER: Decoder = Decoder::Serde("u64");
 
@@ -48,6 +52,7 @@ struct Model {
 
 struct Process {
     matcher: Matcher,
+    contenders: SharedContenders,
     view: QueueView,
     refused: BTreeSet<u64>,
     reserved: BTreeSet<Place>,
@@ -66,16 +71,27 @@ struct Expected {
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
     Waiting,
-    /// The key of the contender.
-    Running(Key),
+    Running(ClaimName),
     /// The contender is gone, and no write has accounted for that yet.
     Lost,
     Failed,
 }
 
+#[derive(Clone, Debug, PartialEq)]
+struct ClaimName {
+    contender: Key,
+    is_shared: bool,
+    /// The index of the ticket that the claim has written.
+    written: Index,
+}
+
 struct RunningClaim {
     claim: Claim<u64>,
+    name: ClaimName,
     file: Node,
+    process: usize,
+    /// Whether its worker has dropped it, and the write that returns the task has failed.
+    is_abandoned: bool,
 }
 
 /// A write that was planned at the time `planned`.
@@ -87,10 +103,22 @@ struct Write {
 }
 
 enum WriteKind {
-    Claim { process: usize, call: Call, place: Place, worker: Worker, undo: Transaction },
-    ClaimOf0_11 { contender: Key },
+    Claim {
+        process: usize,
+        call: Call,
+        place: Place,
+        contender: Contender,
+        is_shared: bool,
+        undo: Transaction,
+    },
+    ClaimOf0_11 {
+        contender: Key,
+    },
     SetAside,
-    End { contender: Key, end: End },
+    End {
+        name: ClaimName,
+        end: End,
+    },
     Cancel,
     Retry,
 }
@@ -102,6 +130,7 @@ enum End {
     RetryAfter(Duration),
     Release,
     Drop,
+    Sweep,
 }
 
 impl Expected {
@@ -123,6 +152,7 @@ impl Model {
         let store = Store::in_memory();
         let process = |_| Process {
             matcher: Matcher::new(seed),
+            contenders: SharedContenders::default(),
             view: QueueView::default(),
             refused: BTreeSet::new(),
             reserved: BTreeSet::new(),
@@ -193,7 +223,7 @@ impl Model {
         matcher.line.follow(&view, self.now);
         *old = view;
 
-        let Process { matcher, view, refused, reserved } = &self.processes[process];
+        let Process { matcher, view, refused, reserved, .. } = &self.processes[process];
         let value = |(_, number): Place| self.queue.decode(view, &view.task(number).unwrap()).unwrap();
         let is_ready =
             |number: &u64| self.is_next_of_its_group(*number) && self.tasks[number].ready_at <= self.now;
@@ -230,7 +260,7 @@ impl Model {
         self.calls += 1;
         let call = Call { number: self.calls, decoder: DECODER, stalls: 0 };
         let layout = self.layout().clone();
-        let Process { matcher, view, refused, reserved } = &mut self.processes[process];
+        let Process { matcher, contenders, view, refused, reserved } = &mut self.processes[process];
         let Some(place) = matcher.reserve(call, self.now) else { return };
         let view = view.clone();
         let task = view.task(place.1).unwrap();
@@ -252,11 +282,20 @@ impl Model {
                 assert!(matcher.line.ready(DECODER, self.now).all(|other| other != place));
             }
             Step::Claim(ticket) => {
-                let worker = Worker::new(&self.store, &layout.workers, Duration::from_hours(1), "").unwrap();
-                let (write, sent) = layout.claim(&view, &task, ticket.claimed(worker.id())).unwrap();
+                let choice = contenders.choose(&view, TTL, self.random.index(6));
+                let is_shared = choice.is_shared();
+                let contender = match choice {
+                    ContenderChoice::Shared(lock) => Contender::Shared { lock, claim: call.number },
+                    _ => Contender::New(Worker::new(&self.store, &layout.workers, TTL, "").unwrap()),
+                };
+                let (write, sent) = layout.claim(&view, &task, contender.claim(ticket)).unwrap();
                 let undo = sent.undo();
                 assert!(matcher.note_sent(place, call, sent) && reserved.insert(place));
-                self.send(number, write, WriteKind::Claim { process, call, place, worker, undo });
+                self.send(
+                    number,
+                    write,
+                    WriteKind::Claim { process, call, place, contender, is_shared, undo },
+                );
             }
         }
     }
@@ -286,8 +325,11 @@ impl Model {
     }
 
     fn end(&mut self, position: usize, end: End) {
-        let RunningClaim { claim, file } = &self.claims[position];
-        let (number, contender) = (*claim.task(), claim.lock().key().clone());
+        let RunningClaim { claim, name, file, .. } = &self.claims[position];
+        let (number, name) = (*claim.task(), name.clone());
+        let is_running =
+            self.tasks.get(&number).is_some_and(|task| task.phase == Phase::Running(name.clone()));
+        assert_eq!(claim.lock().is_held(), is_running, "the lock of {number} is wrong about its claim");
         let ticket = Ticket::of(file);
         let rewrite = |next: Ticket<'_>| Ok(layout::end_claim(file.key(), file.value(), next));
         let in_transaction = |writes: &dyn Fn(&mut TableTransaction) -> Result<(), Error>| {
@@ -301,12 +343,28 @@ impl Model {
             }
             End::Release => rewrite(ticket.released()),
             End::Drop => rewrite(ticket.lost(self.now).limited_to(self.attempts_max)),
+            End::Sweep => unreachable!("no worker ends its claim in this way"),
         };
         match write {
-            Ok(write) => self.send(number, write, WriteKind::End { contender, end }),
-            Err(_) => {
-                assert!(self.tasks.get(&number).is_none_or(|task| task.phase != Phase::Running(contender)))
-            }
+            Ok(write) => self.send(number, write, WriteKind::End { name, end }),
+            Err(_) => assert!(!is_running),
+        }
+    }
+
+    fn abandon(&mut self, position: usize) {
+        let RunningClaim { file, process, is_abandoned, .. } = &mut self.claims[position];
+        self.processes[*process].contenders.let_go(file);
+        *is_abandoned = true;
+    }
+
+    fn sweep(&mut self, process: usize) {
+        let Process { matcher, contenders, view, .. } = &mut self.processes[process];
+        for write in contenders.sweep(matcher, view, self.now) {
+            let Expect::Value(ticket) = &write.checks[0].expect else { panic!("a return is unconditional") };
+            let swept = self.claims.iter().find(|running| running.file.value() == &*ticket.0).unwrap();
+            assert!(swept.is_abandoned && swept.process == process, "a running task is returned");
+            let (number, name) = (*swept.claim.task(), swept.name.clone());
+            self.send(number, write, WriteKind::End { name, end: End::Sweep });
         }
     }
 
@@ -331,15 +389,15 @@ impl Model {
     /// Deletes a contender, as its expiry or its release does. The worker may go on afterwards.
     fn expire(&mut self, contender: &Key) {
         _ = self.store.delete(contender);
-        let running = Phase::Running(contender.clone());
-        self.tasks
-            .values_mut()
-            .filter(|task| task.phase == running)
-            .for_each(|task| task.phase = Phase::Lost);
+        for task in self.tasks.values_mut() {
+            if matches!(&task.phase, Phase::Running(name) if name.contender == *contender) {
+                task.phase = Phase::Lost;
+            }
+        }
     }
 
     /// Checks that the rules allow a claim that was applied.
-    fn note_claim(&mut self, number: u64, planned: Timestamp, contender: &Key, token: Index) {
+    fn note_claim(&mut self, number: u64, planned: Timestamp, name: ClaimName, token: Index) {
         assert!(self.is_next_of_its_group(number), "{number} is taken, or waits for its group");
         let task = self.tasks.get_mut(&number).unwrap();
         if task.phase == Phase::Lost {
@@ -350,13 +408,14 @@ impl Model {
         assert!(token > task.token, "the token of {number} does not grow");
         task.attempts += 1;
         task.token = token;
-        task.phase = Phase::Running(contender.clone());
+        task.phase = Phase::Running(name);
     }
 
     fn apply(&mut self, position: usize) {
         let Write { task: number, planned, transaction, kind } = self.in_flight.remove(position);
-        if let WriteKind::Claim { process, call, place, worker, undo } = kind {
-            let lock = Waiter::new(async move { worker.join(transaction).await }).wait();
+        if let WriteKind::Claim { process, call, place, contender, is_shared, undo } = kind {
+            let (store, is_new) = (self.store.clone(), matches!(contender, Contender::New(_)));
+            let lock = Waiter::new(async move { contender.write(&store, transaction).await }).wait();
             let Process { matcher, reserved, .. } = &mut self.processes[process];
             assert!(matcher.unreserve(place, call) && reserved.remove(&place));
             let Ok(lock) = lock else {
@@ -365,9 +424,14 @@ impl Model {
             };
             matcher.races.note_win();
             let file = self.latest().task(place.1).unwrap().file.clone();
-            let claim = Claim::new(&self.queue, number, file.clone(), lock);
-            let contender = claim.lock().key().clone();
-            self.note_claim(number, planned, &contender, claim.lock().token());
+            let contenders = &mut self.processes[process].contenders;
+            if is_shared && is_new {
+                contenders.add(&lock, TTL);
+            }
+            contenders.hold(&file);
+            let name = ClaimName { contender: lock.key().clone(), is_shared, written: file.modified() };
+            let claim = Claim::new(&self.queue, number, file.clone(), lock, is_shared);
+            self.note_claim(number, planned, name.clone(), claim.lock().token());
             assert_eq!(
                 (claim.attempts(), claim.id()),
                 (self.tasks[&number].attempts, &*self.tasks[&number].id)
@@ -375,10 +439,10 @@ impl Model {
 
             // The call was dropped before it received its claim.
             if self.random.one_in(6) {
-                self.send(number, undo, WriteKind::End { contender, end: End::Release });
+                self.send(number, undo, WriteKind::End { name: name.clone(), end: End::Release });
                 self.tasks.get_mut(&number).unwrap().token = Index::default();
             }
-            self.claims.push(RunningClaim { claim, file });
+            self.claims.push(RunningClaim { claim, name, file, process, is_abandoned: false });
             return self.catch_up(process);
         }
 
@@ -390,7 +454,9 @@ impl Model {
         match kind {
             WriteKind::Claim { .. } => unreachable!(),
             WriteKind::ClaimOf0_11 { contender } => {
-                self.note_claim(number, planned, &contender, Index::new(contender.name().parse().unwrap()));
+                let name =
+                    ClaimName { contender: contender.clone(), is_shared: false, written: Index::default() };
+                self.note_claim(number, planned, name, Index::new(contender.name().parse().unwrap()));
                 if self.store.get(&contender).is_err() {
                     self.expire(&contender);
                 }
@@ -406,12 +472,11 @@ impl Model {
                     "{number} is set aside in vain"
                 );
             }
-            WriteKind::End { contender, end } => {
+            WriteKind::End { name, end } => {
                 // A late write may account for a lost claim, but must commit no result.
                 let may_be_late = !matches!(end, End::Finish | End::Fail);
                 assert!(
-                    task.phase == Phase::Running(contender.clone())
-                        || (may_be_late && task.phase == Phase::Lost)
+                    task.phase == Phase::Running(name.clone()) || (may_be_late && task.phase == Phase::Lost)
                 );
                 match end {
                     End::Finish => drop(self.tasks.remove(&number)),
@@ -428,8 +493,14 @@ impl Model {
                         task.lose(planned);
                         task.wait_or_fail(attempts_max);
                     }
+                    End::Sweep => {
+                        task.lose(planned);
+                        task.phase = Phase::Waiting;
+                    }
                 }
-                self.expire(&contender);
+                if !name.is_shared {
+                    self.expire(&name.contender);
+                }
             }
             WriteKind::Cancel => drop(self.tasks.remove(&number)),
             WriteKind::Retry => {
@@ -470,7 +541,9 @@ impl Model {
                 let contender = self.random.pick(&workers).key();
                 self.expire(contender);
             }
-            84.. if !self.claims.is_empty() => {
+            84..87 => self.sweep(process),
+            87 if !self.claims.is_empty() => self.abandon(self.claims.len() - 1),
+            88.. if !self.claims.is_empty() => {
                 let ends =
                     [End::Finish, End::Finish, End::Fail, End::RetryAfter(delay), End::Release, End::Drop];
                 let end = *self.random.pick(&ends);
@@ -487,15 +560,28 @@ impl Model {
         }
     }
 
+    /// Two sweeps have to return each abandoned task whose contender lives on.
+    fn sweep_all(&mut self) {
+        for process in 0..PROCESSES {
+            (0..200).for_each(|_| drop(self.processes[process].matcher.tick(self.now)));
+            self.processes[process].reserved.clear();
+            self.catch_up(process);
+            (0..2).for_each(|_| self.sweep(process));
+        }
+        self.apply_all();
+        for orphan in self.claims.iter().filter(|running| running.is_abandoned && running.name.is_shared) {
+            assert!(!orphan.claim.lock().is_held(), "the orphan {} is stranded", orphan.claim.task());
+        }
+    }
+
     /// Ends the faults. One worker then has to finish every task that has not failed.
     fn drain(&mut self, process: usize) {
         self.apply_all();
+        self.sweep_all();
         for worker in self.store.list(&self.layout().workers).unwrap_or_default() {
             self.expire(worker.key());
         }
         self.claims.clear();
-        (0..200).for_each(|_| drop(self.processes[process].matcher.tick(self.now)));
-        self.processes[process].reserved.clear();
 
         for _ in 0..4 * self.tasks.len() {
             self.catch_up(process);
@@ -579,7 +665,7 @@ fn a_slow_write_does_not_count_as_a_stalled_worker() {
     model.push();
     let view = model.latest();
     let task = view.tasks_from(0).next().unwrap();
-    let (_, sent) = model.layout().claim(&view, &task, task.ticket.claimed(1)).unwrap();
+    let (_, sent) = model.layout().claim(&view, &task, task.ticket.claimed(1, None)).unwrap();
     matcher.note_sent(place, calls[0], sent);
     assert!((0..10).all(|_| matcher.tick(now).1.is_empty()));
 

@@ -16,14 +16,16 @@ use std::time::Duration;
 
 use super::Queue;
 use super::claim::Claim;
+use super::contenders::ContenderChoice;
 use super::dispatcher::{Dispatcher, Reserved};
 use super::layout::{QueueView, SentClaim, Step, StoredTask};
 use super::matcher::Call;
+use crate::base::node::ticket::Ticket;
 use crate::engine::SubmitMode;
 use crate::error::{Error, ErrorKind};
-use crate::locks::Worker;
+use crate::locks::{Lock, Worker};
 use crate::state::tree::{Command, Purpose, Transaction};
-use crate::store::Waiter;
+use crate::store::{Store, Waiter};
 
 /// The pause before a worker tries again to reach its cluster.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -76,7 +78,9 @@ impl<T: Send + 'static> Queue<T> {
             let mut has_caught_up = false;
             loop {
                 search.dispatcher.returns.settled().await;
-                if let Poll::Ready(reserved) = search.dispatcher.reserve(search.call, None) {
+                if let Poll::Ready(reserved) =
+                    search.dispatcher.reserve(search.call, search.queue.claim_ttl, None)
+                {
                     if let Some(claim) = search.try_task(reserved?).await? {
                         return Ok(Some(claim));
                     }
@@ -103,9 +107,45 @@ struct Search<T> {
 
 /// What a call does with the task that it has reserved.
 enum Plan<T> {
-    Claim { value: T, worker: Worker, write: Transaction, sent: SentClaim },
+    Claim { value: T, contender: Contender, write: Transaction, sent: SentClaim },
     SetAside(Transaction),
     Refuse(Error),
+}
+
+/// The contender that will keep a claim alive.
+pub(super) enum Contender {
+    New(Worker),
+    /// The number `claim` tells the claims of this contender apart.
+    Shared {
+        lock: Arc<Lock>,
+        claim: u64,
+    },
+}
+
+impl Contender {
+    /// Returns `ticket` as the claim stores it.
+    pub(super) fn claim<'a>(&self, ticket: Ticket<'a>) -> Ticket<'a> {
+        match self {
+            Self::New(worker) => ticket.claimed(worker.id(), None),
+            Self::Shared { lock, claim } => ticket.claimed(u128::from(*claim), Some(lock.token())),
+        }
+    }
+
+    /// Writes `claim`, together with the creation or the check of this contender.
+    pub(super) async fn write(&self, store: &Store, mut claim: Transaction) -> Result<Arc<Lock>, Error> {
+        match self {
+            Self::New(worker) => worker.join(claim).await.map(Arc::new),
+            Self::Shared { lock, .. } => {
+                claim.checks.push(lock.condition());
+                submit(store, claim).await.map(|()| Arc::clone(lock))
+            }
+        }
+    }
+}
+
+async fn submit(store: &Store, write: Transaction) -> Result<(), Error> {
+    let engine = store.engine();
+    engine.submit_with(Command::Transaction(write), engine.deadline(), SubmitMode::Awaited).await
 }
 
 impl<T> Search<T> {
@@ -125,7 +165,9 @@ impl<T> Search<T> {
             let mut has_slept = false;
             let reserved = poll_fn(|context| match mem::replace(&mut has_slept, true) {
                 true => Poll::Ready(None),
-                false => self.dispatcher.reserve(self.call, Some(context.waker())).map(Some),
+                false => {
+                    self.dispatcher.reserve(self.call, self.queue.claim_ttl, Some(context.waker())).map(Some)
+                }
             });
             self.is_sleeping = true;
             if let Some(reserved) = reserved.await {
@@ -151,18 +193,27 @@ impl<T> Search<T> {
             Ok(value) => value,
             Err(error) => return Ok(Plan::Refuse(error)),
         };
-        let worker = Worker::new(queue.store(), &layout.workers, queue.claim_ttl, &dispatcher.worker_name)?;
-        let (write, sent) = layout.claim(view, &task, ticket.claimed(worker.id()))?;
-        Ok(Plan::Claim { value, worker, write, sent })
+        let contender = match &reserved.contender {
+            ContenderChoice::Shared(lock) => {
+                Contender::Shared { lock: Arc::clone(lock), claim: dispatcher.next_number() }
+            }
+            ContenderChoice::Own | ContenderChoice::NewShared => Contender::New(Worker::new(
+                queue.store(),
+                &layout.workers,
+                queue.claim_ttl,
+                &dispatcher.worker_name,
+            )?),
+        };
+        let (write, sent) = layout.claim(view, &task, contender.claim(ticket))?;
+        Ok(Plan::Claim { value, contender, write, sent })
     }
 
     /// Returns `None` if the call has to look for another task.
     async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
-        let (value, worker, write, sent) = match self.plan(&reserved)? {
-            Plan::Claim { value, worker, write, sent } => (value, worker, write, sent),
+        let (value, contender, write, sent) = match self.plan(&reserved)? {
+            Plan::Claim { value, contender, write, sent } => (value, contender, write, sent),
             Plan::SetAside(write) => {
-                let (engine, write) = (self.queue.store().engine(), Command::Transaction(write));
-                return match engine.submit_with(write, engine.deadline(), SubmitMode::Awaited).await {
+                return match submit(self.queue.store(), write).await {
                     Ok(()) | Err(Error::CompareFailed { .. }) => Ok(None),
                     Err(error) => Err(error),
                 };
@@ -175,17 +226,27 @@ impl<T> Search<T> {
         };
 
         // If the call is dropped, the claim must be taken back before the contender goes, or it would count as lost. So this
-        // variable comes after `worker`, and is dropped before it.
+        // variable comes after `contender`, and is dropped before it.
         let mut reserved = reserved;
         if !reserved.note_sent(sent) {
             self.call.stalls += 1;
             return Ok(None);
         }
 
-        match worker.join(write).await {
+        let result = contender.write(self.queue.store(), write).await;
+        if let Contender::Shared { lock, .. } = &contender
+            && (matches!(&result, Err(Error::CompareFailed { key, .. }) if key == lock.key())
+                || !lock.is_held())
+        {
+            reserved.retire(lock);
+            return Ok(None);
+        }
+
+        match result {
             Ok(lock) => {
+                let is_shared = reserved.contender.is_shared();
                 let claim =
-                    reserved.receive(lock.token()).map(|file| Claim::new(&self.queue, value, file, lock));
+                    reserved.receive(&lock).map(|file| Claim::new(&self.queue, value, file, lock, is_shared));
                 self.call.stalls += u32::from(claim.is_none());
                 Ok(claim)
             }

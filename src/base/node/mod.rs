@@ -199,6 +199,11 @@ impl Node {
         WeakNode(Arc::downgrade(&self.0))
     }
 
+    /// Whether this file and `other` come from the same write. The value tells them apart if a restore has reused the index.
+    pub(crate) fn is_same_version(&self, other: &Self) -> bool {
+        self.modified() == other.modified() && self.value() == other.value()
+    }
+
     /// Returns a directory without its children, which is the form that events contain. A file is returned
     /// unchanged.
     pub(crate) fn without_children(&self) -> Self {

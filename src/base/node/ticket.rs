@@ -3,11 +3,12 @@
 //! ```text
 //!   ID                                                    form 1: a generated id, and nothing else to record
 //!   2/ID/GROUP/PUSHED/DUE/ATTEMPTS/LOSSES/TOKEN/STATUS    form 2: STATUS is `waiting`, `claimed/CLAIM` or `failed/REASON`
+//!   3/ID/GROUP/PUSHED/DUE/ATTEMPTS/LOSSES/TOKEN/STATUS    form 3: STATUS is `claimed/CLAIM/CONTENDER`
 //! ```
 //! Times are milliseconds, and a missing group or due time is empty. The id and the group are escaped like the name of a node,
 //! so they contain no slash.
 //!
-//! Version 0.11 knows only form 1. Its workers find no task for a ticket of form 2, and skip it. So during an upgrade they run
+//! Version 0.11 knows only form 1. Its workers find no task for a ticket of another form, and skip it. So during an upgrade they run
 //! no task that is delayed, grouped, failed or claimed by a newer worker.
 
 use std::fmt::{self, Write};
@@ -51,8 +52,12 @@ pub(crate) struct Ticket<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status<'a> {
     Waiting,
-    /// The task runs as long as the contender with this id exists.
-    Claimed(u128),
+    /// The task runs as long as the claim's contender exists.
+    Claimed {
+        id: u128,
+        /// The index of an earlier contender that the claim shares. Otherwise the claim has created one, which has its `id`.
+        shares: Option<Index>,
+    },
     Failed(&'a str),
 }
 
@@ -68,18 +73,19 @@ impl<'a> Ticket<'a> {
         Self { id, group: None, pushed, due: None, attempts: 0, losses: 0, token, status: Status::Waiting }
     }
 
-    /// Reads either form. Any other text counts as the id of a task, which the queue will find to be missing.
+    /// Reads any form. Any other text counts as the id of a task, which the queue will find to be missing.
     pub(crate) fn parse(text: &'a str) -> Self {
-        Self::parse_form_2(text).unwrap_or_else(|| Self::parse_form_1(text))
+        Self::parse_fields(text).unwrap_or_else(|| Self::parse_form_1(text))
     }
 
     /// Like [`Ticket::parse`], but returns `None` for a text that no queue writes.
     pub(crate) fn recognise(text: &'a str) -> Option<Self> {
-        Self::parse_form_2(text).or_else(|| is_task_id(text).then(|| Self::parse_form_1(text)))
+        Self::parse_fields(text).or_else(|| is_task_id(text).then(|| Self::parse_form_1(text)))
     }
 
-    pub(crate) fn is_form_2(text: &'a str) -> bool {
-        Self::parse_form_2(text).is_some()
+    /// Whether `text` has form 2 or 3.
+    pub(crate) fn has_fields(text: &'a str) -> bool {
+        Self::parse_fields(text).is_some()
     }
 
     /// Like `to_string`, which would grow its string several times.
@@ -99,8 +105,10 @@ impl<'a> Ticket<'a> {
         Self::new(id, Timestamp::new(pushed.unwrap_or_default()))
     }
 
-    fn parse_form_2(text: &'a str) -> Option<Self> {
-        let mut fields = text.strip_prefix("2/")?.splitn(9, '/');
+    fn parse_fields(text: &'a str) -> Option<Self> {
+        let (form, fields) = text.split_once('/').filter(|(form, _)| matches!(*form, "2" | "3"))?;
+        let mut fields = fields.splitn(9, '/');
+        let claim_id = |digits| u128::from_str_radix(digits, 16).ok();
         Some(Self {
             id: fields.next()?,
             group: Some(fields.next()?).filter(|group| !group.is_empty()),
@@ -112,10 +120,14 @@ impl<'a> Ticket<'a> {
             attempts: fields.next()?.parse().ok()?,
             losses: fields.next()?.parse().ok()?,
             token: Index::new(fields.next()?.parse().ok()?),
-            status: match (fields.next()?, fields.next()) {
-                ("waiting", None) => Status::Waiting,
-                ("claimed", Some(claim)) => Status::Claimed(u128::from_str_radix(claim, 16).ok()?),
-                ("failed", Some(reason)) => Status::Failed(reason),
+            status: match (form, fields.next()?, fields.next()) {
+                ("2", "waiting", None) => Status::Waiting,
+                ("2", "claimed", Some(id)) => Status::Claimed { id: claim_id(id)?, shares: None },
+                ("2", "failed", Some(reason)) => Status::Failed(reason),
+                ("3", "claimed", Some(claim)) => {
+                    let (id, contender) = claim.split_once('/')?;
+                    Status::Claimed { id: claim_id(id)?, shares: Some(Index::new(contender.parse().ok()?)) }
+                }
                 _ => return None,
             },
         })
@@ -123,10 +135,10 @@ impl<'a> Ticket<'a> {
 
     /// Adds the token of the claim that has written this ticket at the index `modified`.
     ///
-    /// The token is the index of the claim's contender, which is created just before the ticket is written. After an import
+    /// The token is the index before the ticket's, which is that of the contender if the claim has created one. After an import
     /// into a younger store that index is too low, and the tokens go on from the last one.
     pub(crate) fn written_at(self, modified: Index) -> Self {
-        let Status::Claimed(_) = self.status else { return self };
+        let Status::Claimed { .. } = self.status else { return self };
         let token = self.token.get().saturating_add(1).max(modified.get().saturating_sub(1));
         Self { token: Index::new(token), ..self }
     }
@@ -135,7 +147,12 @@ impl<'a> Ticket<'a> {
     pub(crate) fn with_claim_of_0_11(self, record: &str) -> Option<Self> {
         let (attempts, token) = record.strip_prefix("1 ")?.split_once(' ')?;
         let token = Index::new(token.parse().ok()?);
-        Some(Self { attempts: attempts.parse().ok()?, token, status: Status::Claimed(0), ..self })
+        Some(Self {
+            attempts: attempts.parse().ok()?,
+            token,
+            status: Status::Claimed { id: 0, shares: None },
+            ..self
+        })
     }
 
     /// Since when the task is ready, or will be.
@@ -148,7 +165,7 @@ impl<'a> Ticket<'a> {
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
-        matches!(self.status, Status::Claimed(_))
+        matches!(self.status, Status::Claimed { .. })
     }
 
     /// Returns the ticket without all that has happened since the push. That includes the due time, which a retry sets, too.
@@ -161,8 +178,8 @@ impl<'a> Ticket<'a> {
         if self.is_claimed() { Self { status: Status::Waiting, ..self } } else { self }
     }
 
-    pub(crate) fn claimed(self, claim: u128) -> Self {
-        Self { status: Status::Claimed(claim), attempts: self.attempts.saturating_add(1), ..self }
+    pub(crate) fn claimed(self, id: u128, shares: Option<Index>) -> Self {
+        Self { status: Status::Claimed { id, shares }, attempts: self.attempts.saturating_add(1), ..self }
     }
 
     /// The task returns to its place, as if it had not been claimed.
@@ -205,14 +222,18 @@ impl fmt::Display for Ticket<'_> {
             return f.write_str(id);
         }
 
-        write!(f, "2/{id}/{}/{}/", group.unwrap_or_default(), pushed.get())?;
+        let form = if matches!(status, Status::Claimed { shares: Some(_), .. }) { 3 } else { 2 };
+        write!(f, "{form}/{id}/{}/{}/", group.unwrap_or_default(), pushed.get())?;
         if let Some(due) = due {
             write!(f, "{}", due.get())?;
         }
         write!(f, "/{attempts}/{losses}/{}/", token.get())?;
         match status {
             Status::Waiting => f.write_str("waiting"),
-            Status::Claimed(claim) => write!(f, "claimed/{claim:x}"),
+            Status::Claimed { id, shares: None } => write!(f, "claimed/{id:x}"),
+            Status::Claimed { id, shares: Some(contender) } => {
+                write!(f, "claimed/{id:x}/{}", contender.get())
+            }
             Status::Failed(reason) => write!(f, "failed/{reason}"),
         }
     }
@@ -231,7 +252,8 @@ mod tests {
         for (ticket, text) in [
             (Ticket::new(&id, NOW), "1a3185c50000000000000000007"),
             (named, "2/a b/g/1800000000000//0/0/9/waiting"),
-            (named.claimed(255), "2/a b/g/1800000000000//1/0/9/claimed/ff"),
+            (named.claimed(255, None), "2/a b/g/1800000000000//1/0/9/claimed/ff"),
+            (named.claimed(255, Some(Index::new(7))), "3/a b/g/1800000000000//1/0/9/claimed/ff/7"),
             (named.delayed_until(Timestamp::new(5)), "2/a b/g/1800000000000/5/0/0/9/waiting"),
             (named.failed("no /such\nfile"), "2/a b/g/1800000000000//0/0/9/failed/no /such\nfile"),
         ] {

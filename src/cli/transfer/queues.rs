@@ -27,7 +27,7 @@ pub(crate) fn mark(children: &mut Children, mut tickets: Children) {
         tickets.retain(|name, _| order.contains_key(name));
         order.append(&mut tickets);
     }
-    let has_form_2 = texts(children, TICKETS_NAME).any(|(_, text)| Ticket::is_form_2(text));
+    let has_form_2 = texts(children, TICKETS_NAME).any(|(_, text)| Ticket::has_fields(text));
     children.insert(MARK_NAME.to_owned(), Document::text(if has_form_2 { "2" } else { "1" }));
 }
 

@@ -110,7 +110,7 @@ mod tests {
             store.engine().write(Command::Transaction(Transaction { checks, operations, purpose }))
         };
         let ticket = Ticket::of(&file);
-        let claim = || set(file.key(), &ticket.claimed(7).to_string());
+        let claim = || set(file.key(), &ticket.claimed(7, None).to_string());
         let worker = |dir: &str, value: &str| {
             let ttl = std::time::Duration::from_secs(600);
             store

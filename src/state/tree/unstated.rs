@@ -41,15 +41,15 @@ pub(super) fn purpose(transaction: &Transaction, has_note: bool) -> Purpose {
             Purpose::Cleanup
         }
         [Operation::CreateInOrder(worker)] if is_worker(worker) => Purpose::Claim,
-        // This version's claims and their ends. No log of 0.11 has a ticket of form 2, so its replay stays the same.
+        // This version's claims and their ends. No log of 0.11 has a ticket of form 2 or 3, so its replay stays the same.
         [Operation::CreateInOrder(worker), Operation::Put(ticket), ..]
-            if is_worker(worker) && writes_form_2(ticket, transaction) =>
+            if is_worker(worker) && writes_newer_ticket(ticket, transaction) =>
         {
             Purpose::Claim
         }
-        [Operation::Put(ticket)] if writes_form_2(ticket, transaction) => Purpose::Claim,
+        [Operation::Put(ticket)] if writes_newer_ticket(ticket, transaction) => Purpose::Claim,
         [Operation::Put(ticket), Operation::Delete(record)]
-            if writes_form_2(ticket, transaction) && is_in(&record.key, CLAIMS_NAME) =>
+            if writes_newer_ticket(ticket, transaction) && is_in(&record.key, CLAIMS_NAME) =>
         {
             Purpose::Claim
         }
@@ -64,12 +64,12 @@ fn is_worker(create: &CreateInOrder) -> bool {
     create.directory.name() == WORKERS_NAME && create.ttl_ms.is_some()
 }
 
-/// Whether `put` writes a ticket of form 2, or `transaction` requires that it replaces one.
-fn writes_form_2(put: &PutCommand, transaction: &Transaction) -> bool {
-    let is_form_2 = |value: &Value| str::from_utf8(&value.0).is_ok_and(Ticket::is_form_2);
-    let expects_form_2 =
-        |check: &Check| check.key == put.key && matches!(&check.expect, Expect::Value(old) if is_form_2(old));
-    is_in(&put.key, TICKETS_NAME) && (is_form_2(&put.value) || transaction.checks.iter().any(expects_form_2))
+/// Whether `put` writes a ticket of form 2 or 3, or `transaction` requires that it replaces one.
+fn writes_newer_ticket(put: &PutCommand, transaction: &Transaction) -> bool {
+    let is_newer = |value: &Value| str::from_utf8(&value.0).is_ok_and(Ticket::has_fields);
+    let expects_newer =
+        |check: &Check| check.key == put.key && matches!(&check.expect, Expect::Value(old) if is_newer(old));
+    is_in(&put.key, TICKETS_NAME) && (is_newer(&put.value) || transaction.checks.iter().any(expects_newer))
 }
 
 fn is_in(key: &Key, dir_name: &str) -> bool {

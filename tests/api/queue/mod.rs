@@ -1,6 +1,7 @@
 //! A queue through its public calls. `src/queue/tests.rs` has the model with faults.
 
 mod failures;
+mod sharing;
 
 use std::pin::Pin;
 use std::sync::Arc;
