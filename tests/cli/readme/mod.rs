@@ -1,4 +1,5 @@
-//! Runs the programs of `README.md` in a real shell, with the commands and the output that the page shows.
+//! Runs the program of `README.md`, and the first programs of three guides, in a real shell, with the commands and the
+//! output that their pages show.
 //!
 //! The files beside this one are exact copies of the programs. They are compiled into this test binary, because
 //! a package of their own would build the whole crate again.
@@ -9,6 +10,9 @@ use crate::support::transcripts::Shell;
 
 /// Variable that tells this test binary to run a program.
 const CHILD_VARIABLE: &str = "RUN_README_PROGRAM";
+
+const SETTINGS_GUIDE: &str = "docs/guides/settings.md";
+const CLUSTER_GUIDE: &str = "docs/guides/cluster.md";
 
 /// Declares a module with the program in `$file`, and a test `run` through which a [`Shell`] starts the program.
 macro_rules! program {
@@ -53,22 +57,33 @@ fn without_harness_lines(output: &str) -> String {
     lines.join("\n")
 }
 
-/// Follows the transcript in the section `title`, on a loopback address on which all ports are free. Returns the shell,
-/// or `None` if the machine has no such address.
-fn follow(program: &str, title: &str) -> Option<Shell> {
+/// Follows the transcript in the section `title` of `page`, on a loopback address on which all ports are free. Returns
+/// the shell, or `None` if the machine has no such address.
+fn follow(program: &str, page: &str, title: &str) -> Option<Shell> {
     let host = exclusive_host()?;
     let mut shell = start_shell(program);
     shell.replace("127.0.0.1", &host);
     shell.run("export ETCDCTL_ENDPOINTS=http://127.0.0.1:2379");
-    shell.follow("README.md", title);
+    shell.follow(page, title);
     Some(shell)
 }
 
+/// Returns the code of each Rust example in the text of a page.
+fn examples(page: &str) -> Vec<&str> {
+    let blocks = page.split("```rust").skip(1).map(|block| block.split_once("```").unwrap().0);
+    blocks.map(|block| block.split_once('\n').unwrap().1).collect()
+}
+
 #[test]
-fn the_page_shows_exactly_the_tested_programs() {
-    let blocks = include_str!("../../../README.md").split("```rust\n").skip(1);
-    let programs: Vec<_> = blocks.map(|block| block.split_once("```").unwrap().0).collect();
-    assert_eq!(programs, [first::SOURCE, config::SOURCE, subscription::SOURCE, peers::SOURCE]);
+fn the_pages_show_exactly_the_tested_programs() {
+    assert_eq!(examples(include_str!("../../../README.md")), [first::SOURCE]);
+    for (page, source) in [
+        (include_str!("../../../docs/guides/settings.md"), config::SOURCE),
+        (include_str!("../../../docs/guides/subscriptions.md"), subscription::SOURCE),
+        (include_str!("../../../docs/guides/cluster.md"), peers::SOURCE),
+    ] {
+        assert!(examples(page).contains(&source), "its guide does not show this program:\n{source}");
+    }
 }
 
 #[test]
@@ -84,17 +99,17 @@ fn programs_print_what_their_comments_say_also_in_a_second_run() {
 
 #[test]
 fn the_config_follows_a_file_and_a_key_and_refuses_a_bad_edit() {
-    follow("config", "Application config");
+    follow("config", SETTINGS_GUIDE, "A first program");
 }
 
 #[test]
 fn a_peer_sees_the_writes_of_all_three() {
-    follow("peers", "Three peers");
+    follow("peers", CLUSTER_GUIDE, "Embed a member");
 }
 
 #[test]
 fn a_peer_survives_a_restart_while_the_others_are_down() {
-    let Some(mut shell) = follow("peers", "Three peers") else { return };
+    let Some(mut shell) = follow("peers", CLUSTER_GUIDE, "Embed a member") else { return };
     let start = |name: &str| {
         let url = format!("member:data-{name}?name={name}&peers=$peers&request_timeout=500ms");
         format!(r#"SPINNEY_STORE="{url}" cargo run -q > {name}.log & {name}=$!"#)
