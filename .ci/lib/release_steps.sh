@@ -40,6 +40,8 @@ step_fresh_seeds() {
         --seed "$SPINNEY_SEED" --seeds 10000 --keep-going
     # The largest model leaves a core to the steps in the background.
     SPINNEY_SEEDS=3000 cargo test "${sweep[@]}" --lib --test api --no-fail-fast -- --ignored model::
+    SPINNEY_SEEDS=1500 cargo test "${sweep[@]}" --lib --test api --no-fail-fast -- --ignored prediction:: survive_power_loss::long invariants::lists::
+    SPINNEY_SEEDS=200 cargo test "${sweep[@]}" --test api -- --ignored settings_keep_their_invariants
     step_long_unit_tests
     step_long_tests
 }

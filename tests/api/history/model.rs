@@ -210,4 +210,4 @@ fn check_corruption(run: &Run, random: &mut Random) {
     }
 }
 
-quick_and_long!(edits_lead_back_to_each_state, 3, 400);
+quick_and_long!(edits_lead_back_to_each_state, 3, 150);

@@ -271,11 +271,11 @@ impl PowerLossRun {
     }
 }
 
-/// Plays `count` seeds, from `SPINNEY_SEED` or from 0.
 fn play_seeds(count: u64, scale: u32) {
-    let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let seeds = crate::test_sizes::seeds(0..count);
+    let count = seeds.end - seeds.start;
     let mut crashes = 0;
-    for seed in first..first + count {
+    for seed in seeds {
         let mut run = PowerLossRun::new(seed, scale);
         run.play(12);
         crashes += run.crashes;
@@ -287,7 +287,7 @@ fn acknowledged_appends_survive_power_loss(seeds: u64) {
     play_seeds(seeds, 1);
 }
 
-quick_and_long!(acknowledged_appends_survive_power_loss, 8, 1_500);
+quick_and_long!(acknowledged_appends_survive_power_loss, 8, 500);
 
 #[test]
 #[ignore = "long"]

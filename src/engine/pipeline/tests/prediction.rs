@@ -163,4 +163,4 @@ fn transactions_on_predictions_are_serializable(count: u64) {
     assert!(chained > applied / 10, "{chained} of {applied}");
 }
 
-quick_and_long!(transactions_on_predictions_are_serializable, 30, 500);
+quick_and_long!(transactions_on_predictions_are_serializable, 30, 150);

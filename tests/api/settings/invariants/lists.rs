@@ -22,7 +22,7 @@ const MARK: &str = "marked";
 
 const EDITS_PER_SEED: u32 = 3;
 
-quick_and_long!(an_update_gives_what_its_closure_gives, 44, 4_400);
+quick_and_long!(an_update_gives_what_its_closure_gives, 44, 1_650);
 
 fn an_update_gives_what_its_closure_gives(count: u64) {
     let checks = [

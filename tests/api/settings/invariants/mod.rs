@@ -51,7 +51,7 @@ impl<T: Shape + Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send 
 {
 }
 
-quick_and_long!(settings_keep_their_invariants, 1, 200);
+quick_and_long!(settings_keep_their_invariants, 1, 80);
 
 fn settings_keep_their_invariants(count: u64) {
     let seeds = seeds(0..count);

@@ -127,7 +127,7 @@ fn variable(seed: u64, layer: usize, path: &str) -> String {
     format!("SEED{seed}_{layer}_{}", path.replace('/', "__").to_uppercase())
 }
 
-quick_and_long!(the_highest_layer_wins, 6, 200);
+quick_and_long!(the_highest_layer_wins, 6, 80);
 
 fn the_highest_layer_wins(count: u64) {
     let seeds = seeds(0..count);

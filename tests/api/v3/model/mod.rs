@@ -37,7 +37,7 @@ fn the_tree_is_a_flat_map(count: u64) {
     }
 }
 
-quick_and_long!(the_tree_is_a_flat_map, 2, 300);
+quick_and_long!(the_tree_is_a_flat_map, 2, 100);
 
 /// Directories with several levels of pages, where a seek has to find its way.
 fn ranges_of_large_directories_are_in_byte_order(count: u64) {
