@@ -319,7 +319,7 @@ impl Endpoint {
             return Err(SendError::TooLarge);
         }
         let peer = self.shared.peers.lock().get(&to).cloned().ok_or(SendError::Unknown)?;
-        if peer.queue(priority, message)? == SendOutcome::NeedsDialler {
+        if peer.queue(&self.shared, priority, message)? == SendOutcome::NeedsDialler {
             dial::start(&self.shared, &peer, ConnectionKind::BulkOut);
         }
         Ok(())

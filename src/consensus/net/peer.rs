@@ -169,11 +169,18 @@ impl Peer {
     }
 
     /// Queues a message. Unless it is a bulk message, it may wait for [`Peer::flush`].
-    pub(super) fn queue(&self, priority: Priority, message: Vec<u8>) -> Result<SendOutcome, SendError> {
+    pub(super) fn queue(&self, shared: &EndpointState, priority: Priority, message: Vec<u8>) -> Result<SendOutcome, SendError> {
         let kind =
             if priority == Priority::Bulk { ConnectionKind::BulkOut } else { ConnectionKind::Messages };
         let connection = self.connection(kind);
         let mut state = connection.state.lock();
+
+        // An urgent message overtakes only data that cannot be written yet. `TimeoutNow`, for one, should follow `Committed`.
+        if priority == Priority::Urgent && state.queue.has(Priority::Data) {
+            drop(state);
+            self.flush(shared);
+            state = connection.state.lock();
+        }
 
         // A bulk connection is opened on demand, so its messages can be queued before it exists.
         let can_dial = kind == ConnectionKind::BulkOut && !state.addresses.is_empty();

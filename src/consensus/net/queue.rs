@@ -128,6 +128,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn has(&self, priority: Priority) -> bool {
+        !self.waiting[priority as usize].messages.is_empty()
+    }
+
     /// Size of the next message, or of its next part.
     pub(super) fn bytes_of_next(&self) -> Option<usize> {
         PRIORITIES.iter().find_map(|&priority| self.waiting[priority as usize].bytes_of_next(priority))

@@ -199,7 +199,7 @@ impl Raft {
             .retain(|reader| !matches!(reader, Reader::Peer { member: m, .. } if *m == member));
         let reader = Reader::Peer { member, boot, number };
 
-        // A round also probes the member's log, without which it could wait for entries until the next heartbeat.
+        // After a reconnect, the member's log has to be probed first, and a round does that without waiting for a heartbeat.
         let is_replicating =
             leader.peers.get(&member).is_some_and(|peer| peer.state == ProgressState::Replicate);
         if is_confirmed && is_replicating {
