@@ -39,6 +39,8 @@ impl ContenderChoice {
 pub(super) struct SharedContenders {
     /// Oldest first.
     all: Vec<SharedContender>,
+    /// The ticket of the last claim that was chosen to create one. A burst of claims needs only one.
+    creator: Option<u64>,
     /// The indexes of the tickets that workers hold under these contenders.
     held: BTreeSet<Index>,
     /// The indexes of the tickets that the last sweep has found without a worker.
@@ -54,21 +56,28 @@ struct SharedContender {
 }
 
 impl SharedContenders {
-    /// Chooses the contender for a claim with this `ttl`. Drop the result without a lock, because that can release the contender.
+    /// Chooses the contender for a claim with this `ttl`, for which `matcher` has reserved the ticket `number`. Drop the result
+    /// without a lock, because that can release the contender.
     pub(super) fn choose(
-        &self,
+        &mut self,
+        matcher: &Matcher,
         queue: &QueueView,
+        number: u64,
         ttl: Duration,
-        claims_in_flight: usize,
     ) -> ContenderChoice {
         let is_usable = |shared: &&SharedContender| {
             shared.takes_claims && shared.ttl == ttl && queue.worker(shared.index).is_some()
         };
-        match self.all.iter().rev().filter(is_usable).find_map(|shared| shared.lock.upgrade()) {
-            Some(lock) => ContenderChoice::Shared(lock),
-            None if claims_in_flight >= CLAIMS_IN_FLIGHT_TO_SHARE => ContenderChoice::NewShared,
-            None => ContenderChoice::Own,
+        if let Some(lock) = self.all.iter().rev().filter(is_usable).find_map(|shared| shared.lock.upgrade()) {
+            return ContenderChoice::Shared(lock);
         }
+        let is_being_created =
+            self.creator.is_some_and(|other| other != number && matcher.is_reserved(other));
+        if is_being_created || matcher.claims_in_flight() < CLAIMS_IN_FLIGHT_TO_SHARE {
+            return ContenderChoice::Own;
+        }
+        self.creator = Some(number);
+        ContenderChoice::NewShared
     }
 
     pub(super) fn add(&mut self, lock: &Arc<Lock>, ttl: Duration) {
@@ -81,7 +90,7 @@ impl SharedContenders {
         });
     }
 
-    /// Gives no further claim to a contender that is lost.
+    /// Gives no further claim to a contender that is lost, or soon may be.
     pub(super) fn retire(&mut self, lock: &Lock) {
         let lost = self.all.iter_mut().filter(|shared| shared.index == lock.token());
         lost.for_each(|shared| shared.takes_claims = false);
@@ -111,9 +120,10 @@ impl SharedContenders {
     pub(super) fn sweep(&mut self, matcher: &Matcher, queue: &QueueView, now: Timestamp) -> Vec<Transaction> {
         self.forget_released();
         let running = self.all.iter().flat_map(|shared| matcher.line.running_under(shared.index));
-        let tasks =
-            running.filter(|number| !matcher.is_reserved(*number)).filter_map(|number| queue.task(number));
-        let unheld = Vec::from_iter(tasks.filter(|task| !self.held.contains(&task.file.modified())));
+        let is_held =
+            |number: &u64| queue.ticket(*number).is_some_and(|file| self.held.contains(&file.modified()));
+        let unheld = running.filter(|number| !is_held(number) && !matcher.is_reserved(*number));
+        let unheld = Vec::from_iter(unheld.filter_map(|number| queue.task(number)));
 
         let end = |task: &StoredTask<'_>| {
             layout::end_claim(task.file.key(), task.file.value(), task.ticket.lost(now))

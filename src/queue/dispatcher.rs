@@ -184,13 +184,14 @@ impl Dispatcher {
         if let (Some(waker), None) = (waker, place) {
             state.matcher.sleep(call, waker.clone());
         }
+        let DispatcherState { matcher, contenders, .. } = &mut **state;
         let reserved = place.map(|place| Reserved {
             dispatcher: Arc::clone(self),
             call,
             place,
             queue: queue.clone(),
             now: *now,
-            contender: state.contenders.choose(queue, ttl, state.matcher.claims_in_flight()),
+            contender: contenders.choose(matcher, queue, place.1, ttl),
             ttl,
             sent: None,
             is_ended: false,
@@ -226,12 +227,13 @@ impl Dispatcher {
         self.handles.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Cleans up after a worker's handle and all its clones and claims are gone.
-    pub(super) fn forget_handle(self: &Arc<Self>, decoder: Decoder) {
+    /// Cleans up after a worker's handle and all its clones and claims are gone. `store` is the application's handle,
+    /// because the dispatcher's own has no leases.
+    pub(super) fn forget_handle(self: &Arc<Self>, store: &Store, decoder: Decoder) {
         if !self.is_usable() {
             return;
         }
-        let released = Worker::released(&self.store, &self.layout.workers);
+        let released = Worker::released(store, &self.layout.workers);
         let mut current = self.current();
         if let Decoder::Closure(_) = decoder {
             current.state.matcher.line.forget(decoder);
@@ -383,7 +385,7 @@ impl Reserved {
         dispatcher.dispatch(current);
     }
 
-    /// Ends the reservation after the shared `contender` has turned out to be lost.
+    /// Ends the reservation after the shared `contender` has turned out to be unreliable.
     pub(super) fn retire(self, contender: &Lock) {
         self.dispatcher.state.lock().contenders.retire(contender);
     }

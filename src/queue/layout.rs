@@ -100,7 +100,11 @@ impl QueueView {
 
     /// Returns the task whose ticket is named after `number`.
     pub(super) fn task(&self, number: u64) -> Option<StoredTask<'_>> {
-        self.read(self.order.as_ref()?.child(&InOrderName::of(number))?)
+        self.read(self.ticket(number)?)
+    }
+
+    pub(super) fn ticket(&self, number: u64) -> Option<&Node> {
+        self.order.as_ref()?.child(&InOrderName::of(number))
     }
 
     /// Iterates over the tasks in the order of their pushes, from the ticket `first` on.

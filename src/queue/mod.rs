@@ -237,7 +237,7 @@ impl Drop for SharedQueue {
         if *self.is_of_worker.get_mut()
             && let Some(dispatcher) = self.dispatcher.get()
         {
-            dispatcher.forget_handle(self.decoder);
+            dispatcher.forget_handle(&self.store, self.decoder);
         }
     }
 }

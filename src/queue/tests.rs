@@ -282,7 +282,11 @@ impl Model {
                 assert!(matcher.line.ready(DECODER, self.now).all(|other| other != place));
             }
             Step::Claim(ticket) => {
-                let choice = contenders.choose(&view, TTL, self.random.index(6));
+                // The model has few claims in flight, so it lets some others create a shared contender, too.
+                let choice = match contenders.choose(matcher, &view, place.1, TTL) {
+                    ContenderChoice::Own if self.random.one_in(3) => ContenderChoice::NewShared,
+                    choice => choice,
+                };
                 let is_shared = choice.is_shared();
                 let contender = match choice {
                     ContenderChoice::Shared(lock) => Contender::Shared { lock, claim: call.number },
@@ -655,6 +659,17 @@ fn a_burst_of_workers_sends_a_bounded_number_of_claims() {
 
     matcher.unreserve(places[0], calls[0]);
     assert_eq!(matcher.wake(now).len(), 1);
+}
+
+#[test]
+fn a_burst_of_claims_creates_one_shared_contender() {
+    let (mut matcher, calls, now) = sleeping_calls(100);
+    let mut contenders = SharedContenders::default();
+    let mut is_shared = |call: &Call| {
+        let (_, number) = matcher.reserve(*call, now).unwrap();
+        contenders.choose(&matcher, &QueueView::default(), number, TTL).is_shared()
+    };
+    assert_eq!(Vec::from_iter((0..20).filter(|number| is_shared(&calls[*number]))), [3]);
 }
 
 #[test]

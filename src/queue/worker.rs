@@ -210,6 +210,15 @@ impl<T> Search<T> {
 
     /// Returns `None` if the call has to look for another task.
     async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
+        // Its renewals are overdue. If it expired with the claim on its way, the task would lose an attempt.
+        if let ContenderChoice::Shared(lock) = &reserved.contender
+            && lock.remaining() < self.queue.claim_ttl / 2
+        {
+            let lock = Arc::clone(lock);
+            reserved.retire(&lock);
+            return Ok(None);
+        }
+
         let (value, contender, write, sent) = match self.plan(&reserved)? {
             Plan::Claim { value, contender, write, sent } => (value, contender, write, sent),
             Plan::SetAside(write) => {

@@ -169,7 +169,12 @@ impl Peer {
     }
 
     /// Queues a message. Unless it is a bulk message, it may wait for [`Peer::flush`].
-    pub(super) fn queue(&self, shared: &EndpointState, priority: Priority, message: Vec<u8>) -> Result<SendOutcome, SendError> {
+    pub(super) fn queue(
+        &self,
+        shared: &EndpointState,
+        priority: Priority,
+        message: Vec<u8>,
+    ) -> Result<SendOutcome, SendError> {
         let kind =
             if priority == Priority::Bulk { ConnectionKind::BulkOut } else { ConnectionKind::Messages };
         let connection = self.connection(kind);

@@ -203,7 +203,10 @@ fn a_cancel_tells_the_worker_and_leaves_nothing() {
     assert!(held.lost().wait_timeout(TIMEOUT).unwrap().is_some());
     assert!(matches!(finish(&store, &held), Err(Error::LeaseLost { .. })));
     held.release().wait().unwrap();
-    assert!(has_no_free_task(&queue) && store.get("/q").unwrap().descendants().all(spinney::Node::is_dir));
+    assert!(has_no_free_task(&queue));
+    wait_until("the contender is deleted", || {
+        store.get("/q").unwrap().descendants().all(spinney::Node::is_dir)
+    });
 }
 
 #[test]
