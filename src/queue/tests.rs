@@ -21,7 +21,7 @@ use crate::base::node::ticket::{Ticket, generated_id};
 use crate::locks::Worker;
 use crate::state::tree::{Check, Command, Expect, Purpose, Role, Transaction};
 use crate::store::Waiter;
-use crate::test_sizes::quick_and_long;
+use crate::test_sizes::{quick_and_long, seeds};
 use crate::typed::table::TableTransaction;
 
 const PROCESSES: usize = 3;
@@ -602,13 +602,15 @@ impl Model {
     }
 }
 
-fn each_task_follows_the_rules(seeds: u64) {
-    for seed in 0..seeds {
+fn each_task_follows_the_rules(count: u64) {
+    for seed in seeds(0..count) {
         println!("seed {seed}");
         let mut model = Model::new(seed);
         (0..600).for_each(|_| model.step());
         model.drain(OLD_PROCESS + 1);
 
+        // Dropping the last claim of a shared contender only submits its deletion, and this write follows that one.
+        model.store.set("/drained", "").unwrap();
         let QueueView { tasks, order, claims, workers } = model.latest();
         let count = |dir: Option<Node>| dir.map_or(0, |dir| dir.children().count());
         assert_eq!([tasks, order, claims, workers].map(count), [model.tasks.len(), model.tasks.len(), 0, 0]);
