@@ -14,15 +14,11 @@
 //! newer read. A request that is retried because of a slow response keeps its number, and either response is
 //! valid.
 //!
-//! A follower's request also shows that the follower was in the leader's term after its reads began. If the two are a
-//! quorum, as in a cluster of three, the leader responds without a round.
-//!
 //! With [`RaftConfig::lease`](super::RaftConfig::lease) a leader serves reads without a round while a quorum
 //! has granted it a lease.
 
 use std::collections::VecDeque;
 
-use super::progress::ProgressState;
 use super::quorum::{is_quorum, quorum_value};
 use super::{Message, Output, ProposalError, Raft, RoleState};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Timestamp};
@@ -176,36 +172,18 @@ impl Raft {
         }
     }
 
-    /// On the leader, confirms a follower's read request, or queues it for the next round of heartbeats.
-    pub(super) fn handle_read_index(
-        &mut self,
-        member: MemberId,
-        boot: BootId,
-        number: u64,
-        outputs: &mut Vec<Output>,
-    ) {
-        let membership = self.memberships.current();
-        if !membership.contains(member) {
-            return;
-        }
-        let is_confirmed = self.has_committed_in_term()
-            && is_quorum(membership, |voter| voter == self.id || voter == member);
-        let RoleState::Leader(leader) = &mut self.state else { return };
-
-        // A member has one request at a time, so a newer one replaces the old.
-        leader
-            .rounds
-            .waiting
-            .retain(|reader| !matches!(reader, Reader::Peer { member: m, .. } if *m == member));
-        let reader = Reader::Peer { member, boot, number };
-
-        // After a reconnect, the member's log has to be probed first, and a round does that without waiting for a heartbeat.
-        let is_replicating =
-            leader.peers.get(&member).is_some_and(|peer| peer.state == ProgressState::Replicate);
-        if is_confirmed && is_replicating {
-            self.confirm_readers(self.committed, vec![reader], outputs);
-        } else {
-            leader.rounds.waiting.push(reader);
+    /// On the leader, queues a follower's read request for the next round of heartbeats.
+    pub(super) fn handle_read_index(&mut self, member: MemberId, boot: BootId, number: u64) {
+        let is_member = self.memberships.current().contains(member);
+        if let RoleState::Leader(leader) = &mut self.state
+            && is_member
+        {
+            // A member has one request at a time, so a newer one replaces the old.
+            leader
+                .rounds
+                .waiting
+                .retain(|reader| !matches!(reader, Reader::Peer { member: m, .. } if *m == member));
+            leader.rounds.waiting.push(Reader::Peer { member, boot, number });
         }
     }
 

@@ -59,7 +59,7 @@ impl Raft {
                 self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);
             }
             Message::ForwardResponse { boot, next } => self.handle_forward_response(from, boot, next),
-            Message::ReadIndex { boot, number } => self.handle_read_index(from, boot, number, outputs),
+            Message::ReadIndex { boot, number } => self.handle_read_index(from, boot, number),
             Message::ReadIndexResponse { boot, number, index } => {
                 self.handle_read_index_response(from, boot, number, index, outputs);
             }

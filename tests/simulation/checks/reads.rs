@@ -37,15 +37,6 @@ pub(crate) struct Read {
     pub(crate) committed: Index,
 }
 
-/// What a message proves about its sender.
-#[derive(Clone, Copy)]
-pub(crate) struct SenderSteps {
-    /// The step that has sent it.
-    sent: u64,
-    /// The step up to which the sender was entitled to serve reads.
-    confirmed: u64,
-}
-
 #[derive(Default)]
 struct Leadership {
     term: Term,
@@ -58,10 +49,10 @@ struct Leadership {
     has_begun_transfer: bool,
 }
 
-/// The last step at which a peer is known to have been in the leader's term, and the longest lease that it has granted.
+/// The newest round and the longest lease that a peer has confirmed in one term.
 #[derive(Default)]
 struct Confirmation {
-    step: u64,
+    round_step: u64,
     lease_until: Timestamp,
 }
 
@@ -106,8 +97,8 @@ impl ReadChecker {
         });
     }
 
-    pub(crate) fn sender_steps(&self, sent: u64) -> SenderSteps {
-        SenderSteps { sent, confirmed: self.confirmed_step }
+    pub(crate) fn confirmed_step(&self) -> u64 {
+        self.confirmed_step
     }
 
     pub(super) fn note_sent(&mut self, envelope: &Envelope, step: u64) {
@@ -121,21 +112,15 @@ impl ReadChecker {
         }
     }
 
-    pub(crate) fn note_received(&mut self, envelope: &Envelope, steps: SenderSteps) {
+    /// `sender_step` is the sender's [confirmed step](Self::confirmed_step) when it sent the message.
+    pub(crate) fn note_received(&mut self, envelope: &Envelope, sender_step: u64) {
         match envelope.message {
-            Message::ReadIndexResponse { .. } => {
-                self.confirmed_step = self.confirmed_step.max(steps.confirmed)
-            }
-            Message::ReadIndex { .. } => {
-                let Some(leadership) = self.leadership_in(envelope.term) else { return };
-                let confirmation = leadership.confirmations.entry(envelope.from).or_default();
-                confirmation.step = confirmation.step.max(steps.sent);
-            }
+            Message::ReadIndexResponse { .. } => self.confirmed_step = self.confirmed_step.max(sender_step),
             Message::AppendResponse { round, lease_until, .. } => {
                 let Some(leadership) = self.leadership_in(envelope.term) else { return };
                 let round_step = leadership.rounds.get(&round).copied().unwrap_or_default();
                 let confirmation = leadership.confirmations.entry(envelope.from).or_default();
-                confirmation.step = confirmation.step.max(round_step);
+                confirmation.round_step = confirmation.round_step.max(round_step);
                 confirmation.lease_until = confirmation.lease_until.max(lease_until);
             }
             _ => {}
@@ -178,7 +163,7 @@ impl Leadership {
         let followed_at = |voter: &MemberId| match self.confirmations.get(voter) {
             _ if *voter == leader => step,
             Some(confirmation) if is_valid(confirmation.lease_until) => step,
-            Some(confirmation) => confirmation.step,
+            Some(confirmation) => confirmation.round_step,
             None => 0,
         };
         let majority_step = |voters: &BTreeSet<MemberId>| {

@@ -202,12 +202,12 @@ impl World {
         true
     }
 
-    fn deliver(&mut self, at: usize, from: MemberId, Packet { sent, content, steps, .. }: Packet) {
+    fn deliver(&mut self, at: usize, from: MemberId, Packet { sent, content, confirmed_step, .. }: Packet) {
         let frames = Frames::simulated(sent.priority, sent.bytes);
         let event = Event::Messages { from, session: SessionId(sent.session), frames };
         let process = self.machines[at].process.as_mut().unwrap();
         if let Content::Raft(envelope) = &content {
-            process.reads.note_received(envelope, steps);
+            process.reads.note_received(envelope, confirmed_step);
             process.messages.note_received(from, envelope, process.raft.term, process.raft.last);
             process.shedding.note_received(&envelope.message, self.oracle.now);
             if let Message::Append { committed, .. } = envelope.message
@@ -256,8 +256,8 @@ impl World {
                 self.check_message(at, sent.to, &envelope);
                 Content::Raft(envelope)
             };
-            let steps = self.process(at).reads.sender_steps(self.oracle.steps);
-            self.send(at, Packet { sent, content, steps, arrives_at: self.oracle.now });
+            let confirmed_step = self.process(at).reads.confirmed_step();
+            self.send(at, Packet { sent, content, confirmed_step, arrives_at: self.oracle.now });
         }
     }
 

@@ -25,8 +25,6 @@ use spinney::internals::raft::Envelope;
 use super::oracle::MemberFacts;
 use super::send_queue::SendQueue;
 
-use crate::checks::reads::SenderSteps;
-
 #[derive(Clone, Default)]
 pub(crate) struct Sockets(pub(crate) Arc<Mutex<SocketState>>);
 
@@ -90,7 +88,8 @@ pub(crate) struct Packet {
     pub(crate) sent: Sent,
     pub(crate) arrives_at: u64,
     pub(crate) content: Content,
-    pub(crate) steps: SenderSteps,
+    /// The step up to which its sender was entitled to serve reads.
+    pub(crate) confirmed_step: u64,
 }
 
 #[derive(Clone)]
