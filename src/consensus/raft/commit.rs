@@ -28,7 +28,7 @@ impl Raft {
             return;
         }
 
-        leader.ticks_without_commit = 0;
+        while leader.uncommitted_at_ticks.pop_front_if(|last| *last <= quorum_index).is_some() {}
         // The commit frees capacity for proposals that were refused.
         self.proposals.backoff = 0;
         self.commit_to(quorum_index);
