@@ -171,7 +171,17 @@ pub(crate) fn read_entry<T: DeserializeOwned>(node: &Node) -> Result<T, Error> {
 }
 
 pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {
-    Ok(read_layers(Layers::single(node))?.value)
+    let layers = Layers::single(node);
+    Ok(read_with(layers, &Hints::new(layers))?)
+}
+
+fn read_with<'de, T: Deserialize<'de>>(layers: Layers<'de>, hints: &Hints<'de>) -> Result<T> {
+    let top = NodeDeserializer { source: Source::new(layers), hints, depth: 0 };
+    let result = hints.search(false, || {
+        hints.secrets.take();
+        top.pass()
+    });
+    result.map_err(|error| error.at(layers.content.key()))
 }
 
 /// A deserialized settings value, along with the keys that its type ignored, read as ordinary values, or read
@@ -193,13 +203,9 @@ pub(crate) struct Deserialized<T> {
 /// Deserializes the merged `layers` as `T`. The names of environment variables match fields regardless of
 /// case, and `_` matches `-`.
 pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Deserialized<T>> {
-    let hints = Hints::new(layers);
-    let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
-    let result = hints.search(false, || {
-        hints.secrets.take();
-        top.pass()
-    });
-    let value = result.map_err(|error| error.at(layers.content.key()))?;
+    let mut hints = Hints::new(layers);
+    hints.lists_plain = true;
+    let value = read_with(layers, &hints)?;
     hints.save_choices(true);
 
     // A secret whose key is unknown may have been parsed out of any ordinary string, such as embedded JSON.
@@ -275,7 +281,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
         let is_stored = self.source.stored.is_some() && !self.source.is_above_store();
-        if is_stored && !secret::locate() {
+        if is_stored && !secret::locate() && self.hints.lists_plain {
             self.hints.plain.borrow_mut().push(self.node().key().clone());
         }
         Ok(scalar)

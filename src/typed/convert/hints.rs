@@ -87,6 +87,8 @@ pub(crate) struct Hints<'de> {
     pub(crate) unknown: RefCell<Vec<Key>>,
     /// The keys that the current pass has read as a single value that is not a secret.
     pub(crate) plain: RefCell<Vec<Key>>,
+    /// Whether `plain` is filled. Only settings need it, and it would take nearly half the time of reading a number.
+    pub(crate) lists_plain: bool,
     /// The keys whose values were deserialized as a `Secret`. The flag is true if we only know that the
     /// secret is somewhere within the key's content, as with a flattened type or a secret parsed out of a
     /// string.
@@ -144,6 +146,7 @@ impl<'de> Hints<'de> {
             probes: RefCell::default(),
             unknown: RefCell::default(),
             plain: RefCell::default(),
+            lists_plain: false,
             secrets: RefCell::default(),
             flattened: Cell::new(None),
             experiment: Cell::new(None),
