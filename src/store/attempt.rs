@@ -26,6 +26,9 @@ const RUNS_MAX: usize = 1_000;
 const SLOW_RUNS_MAX: usize = 5;
 const SLOW_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// A timeout is blamed on the closure if its slow runs have taken this long. A busy machine can make any single run slow.
+const SLOW_TIME_TO_BLAME: Duration = Duration::from_millis(100);
+
 /// Each write to a contended key is compared with this many keys of a hold at most.
 const HELD_KEYS_MAX: usize = 16;
 
@@ -183,7 +186,7 @@ impl Attempt {
         let engine = self.store.engine();
         let turn = Turn::take(engine, key, has_conflicted, self.queue_deadline).await;
         let turn = turn.map_err(|error| {
-            if self.slow_runs > 0 && engine.has_passed(self.queue_deadline) {
+            if self.slow_time >= SLOW_TIME_TO_BLAME && engine.has_passed(self.queue_deadline) {
                 Error::Contended
             } else {
                 error
