@@ -28,7 +28,8 @@ impl Raft {
             return;
         }
 
-        while leader.uncommitted_at_ticks.pop_front_if(|last| *last <= quorum_index).is_some() {}
+        leader.ticks_without_commit = 0;
+        self.commit_latency.note_commit(quorum_index);
         // The commit frees capacity for proposals that were refused.
         self.proposals.backoff = 0;
         self.commit_to(quorum_index);

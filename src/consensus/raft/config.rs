@@ -22,7 +22,7 @@ pub struct RaftConfig {
     /// A disk *stalls* if it takes more than this many ticks to make the log durable. Doing so takes two
     /// fsyncs if the log has moved to a new segment. Default: 350.
     pub stall_ticks: u32,
-    /// A leader is stalled if an entry waits for more than this many ticks to be committed. The value
+    /// A leader is stalled if its entries wait for more than this many ticks to be committed. The value
     /// should be at least [`RaftConfig::store_ticks`]. Default: 525.
     pub commit_ticks: u32,
     /// Maximum size of the entries in one message, and in one record of the log. A larger entry is sent

@@ -1,7 +1,5 @@
 //! The leader's state: becoming leader, appending entries, ticks, and stepping down.
 
-use std::collections::VecDeque;
-
 use super::events::StepDownReason;
 use super::log::size_in_bytes;
 use super::progress::Progress;
@@ -27,9 +25,8 @@ pub(super) struct Leader {
     /// For each member that forwards proposals, how far this leader has accepted them.
     pub(super) accepted: SmallMap<MemberId, AcceptedProposals>,
     pub(super) transfer: Option<Transfer>,
-    /// The last index of the log at each recent tick, as far as it is not committed yet. So the length is the age of the
-    /// oldest uncommitted entry, up to one more than [`commit_ticks`](super::RaftConfig::commit_ticks).
-    pub(super) uncommitted_at_ticks: VecDeque<LogIndex>,
+    /// Ticks for which entries have been waiting without any being committed.
+    pub(super) ticks_without_commit: u32,
     /// Ticks for which this leader has been unhealthy while a quorum of its peers is healthy.
     pub(super) ticks_replaceable: u32,
     /// True once this leader has told another member to campaign. That member may win at any moment, so the
@@ -52,7 +49,7 @@ impl Raft {
             rounds: ReadRounds::default(),
             accepted: SmallMap::new(),
             transfer: None,
-            uncommitted_at_ticks: VecDeque::new(),
+            ticks_without_commit: 0,
             ticks_replaceable: 0,
             has_sent_timeout_now: false,
             heartbeat_elapsed: 0,

@@ -53,7 +53,7 @@
 //! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How is leadership transferred? | `transfer` |
-//! | When is a leader with a full or stalled disk replaced? | `health`, `disk_limits` |
+//! | When is a leader with a bad disk or a saturated link replaced? | `health`, `disk_limits`, `commit_latency` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | What reaches the diagnostic log? | `events` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
@@ -81,6 +81,7 @@
 
 mod bootstrap;
 mod commit;
+mod commit_latency;
 mod config;
 mod disk_limits;
 mod election;
@@ -115,6 +116,7 @@ use std::collections::BTreeSet;
 use bootstrap::BootstrapCheck;
 pub use bootstrap::BootstrapResponse;
 pub use commit::is_initial_member;
+use commit_latency::CommitLatency;
 pub use config::{BadOption, Lease, RaftConfig};
 pub(crate) use disk_limits::DiskLimits;
 use election::ElectionTimer;
@@ -184,6 +186,7 @@ pub struct Raft {
     is_append_blocked: bool,
     /// The peers that are reported as stalled.
     stalled_peers: BTreeSet<MemberId>,
+    commit_latency: CommitLatency,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
     bootstrap_check: Option<BootstrapCheck>,
     /// True once this member has stopped taking part in Raft, for example after its removal or a disk
@@ -283,6 +286,7 @@ impl Raft {
             spaces: SmallMap::new(),
             is_append_blocked: false,
             stalled_peers: BTreeSet::new(),
+            commit_latency: CommitLatency::default(),
             bootstrap_check,
             is_stopped: false,
             events: None,
@@ -344,6 +348,7 @@ impl Raft {
 
         if !matches!(self.state, RoleState::Follower) {
             self.stop_leading();
+            self.commit_latency.step_down(self.config.commit_ticks);
             self.state = RoleState::Follower;
         }
 
