@@ -265,7 +265,6 @@ impl Connector {
     /// - [`Error::InvalidSetting`] and [`Error::InvalidKey`] for invalid options.
     /// - [`Error::Unauthorized`] for a wrong password, or a prefix that the user may not read, even with a
     ///   cache.
-    /// - [`Error::NotUpgraded`] if all members run a version that does not support mirrors.
     /// - [`Error::NotConnected`] if no address works and there is no usable cache. The message gives the
     ///   reason for each address.
     pub fn connect(self) -> Result<Store, Error> {

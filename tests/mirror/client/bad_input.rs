@@ -180,12 +180,7 @@ fn a_server_does_not_hash_the_passwords_of_mirrors_that_have_left() {
 #[test]
 fn a_server_that_serves_no_mirrors_is_told_apart() {
     const NOT_FOUND: &[u8] = b"HTTP/1.1 404 Not Found\r\n\r\n404 page not found\n";
-    let old = connect_to(|request| match request.starts_with("GET /spinney/v1/txn ") {
-        true => b"HTTP/1.1 405 Method Not Allowed\r\n\r\n",
-        false => NOT_FOUND,
-    });
-    assert!(matches!(old, Error::NotUpgraded { .. }), "{old}");
-    assert_says(&connect_to(|_| NOT_FOUND), &["127.0.0.1", "etcd", "spinney serve"]);
+    assert_says(&connect_to(|_| NOT_FOUND), &["127.0.0.1", "etcd", "outdated Spinney", "spinney serve"]);
     assert_says(&connect_to(|_| b"\x15\x03\x03\0\x02\x02\x32"), &["HTTP", "scheme"]);
     assert_says(&connect_to(|_| b"HTTP/1.1 426 Upgrade Required\r\n\r\n"), &["upgrade"]);
     assert_says(&connect_to(|_| b"HTTP/1.1 101 Switching Protocols\r\n\r\n\xff\xff\xff\xff"), &["limit"]);

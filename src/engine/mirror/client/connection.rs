@@ -28,10 +28,6 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of bytes that one read from the socket returns.
 const READ_BYTES: usize = 16 << 10;
 
-/// A route that every version of Spinney serves, but etcd does not. Requesting it tells an old Spinney apart
-/// from other servers.
-const PATH_OF_ALL_VERSIONS: &str = "/spinney/v1/txn";
-
 /// A route that needs no user, and whose response has the header `X-Etcd-Cluster-Id`.
 const PATH_WITH_CLUSTER_ID: &str = "/v2/members";
 
@@ -286,12 +282,9 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Connect
             excerpt(user)
         )),
         (401, None) => ConnectError::Unauthorized(format!("{address} needs a user: set one with {USER}")),
-        (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "", |_| {}) {
-            Ok((_, 404)) => permanent(
-                "it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`",
-            ),
-            _ => ConnectError::TooOld,
-        },
+        (404, _) => permanent(
+            "it serves no mirrors: it is etcd, another server, or an outdated Spinney; use `spinney serve` of this version",
+        ),
         (426, _) => permanent(
             "it does not know this mirror's version of the protocol: upgrade the older of the two, and servers before mirrors",
         ),

@@ -57,8 +57,6 @@ const LISTED_ADDRESSES_MAX: usize = 5;
 pub enum ConnectError {
     /// The member refuses the credentials or a prefix.
     Unauthorized(String),
-    /// The member runs a version of Spinney that does not support mirrors.
-    TooOld,
     /// The server cannot serve this mirror for some other reason that retrying will not fix.
     Permanent(String),
     /// The server has the data of another store, or older data than the mirror.
@@ -364,12 +362,6 @@ impl EndpointSearch {
         for (address, error) in errors {
             texts.push(match error {
                 ConnectError::Unauthorized(reason) => return Error::Unauthorized { reason: reason.clone() },
-                ConnectError::TooOld if self.errors().all(|(_, other)| other == error) => {
-                    return Error::NotUpgraded { member: address.to_string() };
-                }
-                ConnectError::TooOld => {
-                    format!("{address}: it runs an earlier version, which serves no mirrors")
-                }
                 ConnectError::Permanent(why)
                 | ConnectError::Foreign(why)
                 | ConnectError::Invalid(why)
