@@ -38,7 +38,7 @@ pub(super) enum VerdictHint {
 
 impl VerdictHint {
     /// Parses the `X-Spinney-Verdict` header of a response. Returns `None` if it is invalid or missing, as
-    /// with etcd and older Spinney versions.
+    /// with etcd.
     pub(super) fn parse(headers: &HeaderMap) -> Option<Self> {
         let text = headers.get(X_SPINNEY_VERDICT)?.to_str().ok()?;
         if text == "none" {
@@ -108,7 +108,7 @@ impl ClusterClient {
     }
 
     /// Fetches a description of the settings at, above and below `key`, which tells for example which keys
-    /// are secrets. The result is empty for etcd and older Spinney versions, which lack this route.
+    /// are secrets. The result is empty for etcd, which lacks this route.
     pub(crate) fn outline(&self, key: &[u8], deadline: Deadline) -> Result<Outline, ClientError> {
         let request =
             Request::new("GET", path_in("/spinney/v1/settings", key)).query("outline=true".to_owned());

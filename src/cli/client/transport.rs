@@ -576,8 +576,8 @@ impl LineageTracker {
     }
 
     /// Checks that a response comes from the same store as the earlier responses, or from a later restore or
-    /// recovery of it, and remembers the store. Responses of etcd and of older Spinney versions always pass,
-    /// because they do not identify their store.
+    /// recovery of it, and remembers the store. Responses of etcd always pass, because
+    /// they do not identify their store.
     fn check(&self, endpoint: &Endpoint, headers: &HeaderMap) -> Result<(), ClientError> {
         let offered = headers.get(X_SPINNEY_LINEAGE).and_then(|value| value.to_str().ok()?.parse().ok());
         let Some(offered) = offered else { return Ok(()) };

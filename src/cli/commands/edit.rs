@@ -181,7 +181,7 @@ impl From<ApplyError> for SaveError {
             | ApplyError::ValueTooLarge(failure)
             | ApplyError::NoSpace(failure)
             | ApplyError::Failed(failure) => Self::Refused(failure),
-            ApplyError::NoTransactions | ApplyError::FixedIndex => refused(
+            ApplyError::NoTransactions => refused(
                 "this server has no transactions; save the text with `spinney import --prune --one-by-one`",
             ),
             ApplyError::NotEmpty { key } => refused(&format!(

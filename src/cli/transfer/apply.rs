@@ -18,8 +18,8 @@ const TRANSACTION_BYTES_MAX: usize = 4 << 20;
 /// this size are validated only when they are applied.
 const CHECKED_BYTES_MAX: usize = 10 << 20;
 
-/// Some servers, such as etcd, cannot jump to a higher index, so the import raises their index with dummy
-/// writes. If that would take more writes than this, the import reports an error instead.
+/// etcd cannot jump to a higher index, so the import raises its index with dummy writes.
+/// If that would take more writes than this, the import reports an error instead.
 const RAISING_WRITES_MAX: u64 = 100_000;
 
 /// The warning to print if the server's history of changes could not be cleared after an import. Dummy writes
@@ -138,9 +138,6 @@ pub(crate) fn apply(
     let mut rest = steps;
     let mut bytes_max = options.bytes_max();
     let mut index = from;
-    // The index is raised in the last transaction rather than after it. Otherwise, another client could
-    // create an in-order key in between, and its name would get an index that is too low.
-    let mut to_in_transaction = to;
     let mut progress = ProgressBar::new(steps.len());
     // True if the connection has broken since the last successful transaction. The server may have applied
     // the changes anyway, so an error of the retry does not prove that nothing was written.
@@ -148,7 +145,9 @@ pub(crate) fn apply(
 
     while !rest.is_empty() {
         let (batch, after) = rest.split_at(batch_len(rest, bytes_max));
-        let to = if after.is_empty() { to_in_transaction } else { None };
+        // The index is raised in the last transaction rather than after it. Otherwise, another client could
+        // create an in-order key in between, and its name would get an index that is too low.
+        let to = if after.is_empty() { to } else { None };
         let applied = backend.apply(batch, options.with_hidden, to);
         is_unconfirmed |= matches!(applied, Err(ApplyError::Broken(_)));
         match applied {
@@ -168,8 +167,6 @@ pub(crate) fn apply(
                     ));
                 }
             }
-            // Retry the batch without raising the index. The index is raised separately after the loop.
-            Err(ApplyError::FixedIndex) => to_in_transaction = None,
             // The batch may be too large for this server, so retry with half its size.
             Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) if batch.len() > 1 => {
                 bytes_max = batch.iter().map(ImportStep::size).sum::<usize>() / 2;
@@ -210,14 +207,12 @@ pub(crate) fn apply(
 /// server cannot skip indexes.
 fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, CommandFailure> {
     match backend.apply(&[], false, Some(to)) {
-        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
-            backend.write_until(to)
-        }
-        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) => Err(CommandFailure::with_code(
+        Err(ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => backend.write_until(to),
+        Err(ApplyError::NoTransactions) => Err(CommandFailure::with_code(
             format_args!(
                 "the keys were imported, but the index is {from}, lower than {to} in the source, and this server cannot skip \
                  indexes: watchers with an index from the source wait without an error until they read their keys again, and \
-                 new keys of in-order queues sort before the old ones; upgrade all members and run the same command again"
+                 new keys of in-order queues sort before the old ones"
             ),
             exit::SERVER_ERROR,
         )),
@@ -272,7 +267,7 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
             let hint = "Another client has changed the key meanwhile; run the same command again.";
             (format!("{}\n{hint}", failure.text().trim_end()), failure.code())
         }
-        ApplyError::NoTransactions | ApplyError::FixedIndex => {
+        ApplyError::NoTransactions => {
             let text = "this server has no transactions; use --one-by-one to apply the changes separately";
             (text.to_owned(), exit::SERVER_ERROR)
         }

@@ -62,8 +62,6 @@ pub(crate) enum ApplyError {
     /// The directory `key` could not be removed, because it contains keys that the import did not see: hidden
     /// keys, or keys that another client has just written.
     NotEmpty { key: String },
-    /// The server, or another member of its cluster, does not support jumping to a higher index.
-    FixedIndex,
     /// The server has sent no response. It may have made the changes, or may still make them.
     Unconfirmed(CommandFailure),
     /// The disk or the tree of the store is full.

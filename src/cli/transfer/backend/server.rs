@@ -348,8 +348,6 @@ fn transact(
     let response = body.send(context, cluster).map_err(|error| classify_error(&error, steps))?;
     match (response.status, serde_json::from_slice(&response.body)) {
         (200, _) => Ok(response.index.unwrap_or_default()),
-        // Another member of the cluster is too old to raise its index.
-        (409, Ok(ErrorBody { code: 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
         (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
