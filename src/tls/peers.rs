@@ -79,7 +79,7 @@ impl PeerTls {
     /// When a file cannot be read or parsed, or the key does not match the certificate.
     ///
     /// ```no_run
-    /// # use spinney::{PeerTls, Store};
+    /// # use spinney::{Store, cluster::PeerTls};
     /// let tls = PeerTls::new("n1.pem", "n1.key", "ca.pem")?;
     /// let store = Store::builder().dir("n1").member("n1").listen("10.0.0.1:2380").peer_tls(tls).open()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -108,7 +108,7 @@ impl PeerTls {
     /// Fails if the operating system cannot provide random numbers.
     ///
     /// ```no_run
-    /// # use spinney::{PeerTls, Store};
+    /// # use spinney::{Store, cluster::PeerTls};
     /// let builder = Store::builder().dir("n1").member("n1").listen("10.0.0.1:2380");
     /// let store = builder.peer_tls(PeerTls::without_files()?).secret("32 random bytes, as a rule").open()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// Modules from the top down. Those on one line do not import each other.
 const LAYERS: &[&[&str]] = &[
-    &["internals", "former_names", "stream"],
+    &["internals", "stream"],
     &["cli"],
     &["testing", "store_url"],
     &["http"],

@@ -7,7 +7,8 @@ mod replica;
 
 use std::path::PathBuf;
 
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json, url};
