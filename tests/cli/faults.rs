@@ -3,6 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -56,10 +58,12 @@ fn in_short(error: &str) -> String {
 }
 
 /// Starts a server without keys that closes the connection after it has received a write. It runs until the test process
-/// exits.
-fn serve_without_results() -> String {
+/// exits. Returns its URL, and the number of writes that it has received.
+fn serve_without_results() -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
+    let writes = Arc::new(AtomicUsize::new(0));
+    let received = Arc::clone(&writes);
     thread::spawn(move || {
         let mut has_checked = false;
         for mut connection in listener.incoming().map_while(Result::ok) {
@@ -74,7 +78,10 @@ fn serve_without_results() -> String {
                     has_checked = true;
                     ("404 Not Found", "none")
                 }
-                _ => continue,
+                _ => {
+                    received.fetch_add(1, Ordering::SeqCst);
+                    continue;
+                }
             };
             let length = body.len();
             let head = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n");
@@ -82,13 +89,25 @@ fn serve_without_results() -> String {
             let _ = connection.write_all((head + body).as_bytes());
         }
     });
-    url
+    (url, writes)
+}
+
+#[test]
+fn an_import_is_not_split_or_repeated_after_a_broken_connection() {
+    // The system resets a connection that is closed before its data are read.
+    let (url, writes) = serve_without_results();
+    let import = ["--no-sync", "--endpoints", &url, "import", "--yes", "/app", "-"];
+    let value = "x".repeat(1_000_000);
+    let file = format!(r#"{{"a": "{value}", "b": "{value}"}}"#);
+    let (code, _, err) = own::run(spinney(), &[&LONG_TIMEOUTS[..], &import].concat(), &file);
+    assert!(code == 4 && err.starts_with("2 changes may have been made, since the server"), "{err}");
+    assert_eq!(writes.load(Ordering::SeqCst), 1);
 }
 
 #[test]
 #[ignore = "long"]
 fn a_write_without_a_result_is_not_called_undone() {
-    let url = serve_without_results();
+    let (url, _) = serve_without_results();
     let words = ["--no-sync", "--endpoints", &url];
     let import = [&words[..], &["import", "--yes", "/app", "-"]].concat();
     let (code, _, err) = own::run(spinney(), &import, r#"{"port": 1}"#);
@@ -96,12 +115,6 @@ fn a_write_without_a_result_is_not_called_undone() {
         code == 4 && err.starts_with("1 change may have been made, since the server has sent no"),
         "{err}"
     );
-
-    // The system resets a connection that is closed before its data are read. The client then tries smaller requests.
-    let import = ["--no-sync", "--endpoints", &serve_without_results(), "import", "--yes", "/app", "-"];
-    let value = "x".repeat(1_000_000);
-    let (code, _, err) = own::run(spinney(), &import, &format!(r#"{{"a": "{value}", "b": "{value}"}}"#));
-    assert!(code == 4 && err.starts_with("2 changes may have been made, since the server"), "{err}");
 
     // With the longer text, the connection is reset.
     for text in ["echo 1", "seq 9999"] {
@@ -152,7 +165,7 @@ fn a_write_that_cannot_be_retried_finds_the_endpoint_that_works() {
 fn a_write_that_may_have_arrived_is_not_sent_to_the_next_endpoint() {
     let server = Server::spinney(&[]);
     own::good(&server, &["set", "/a", "1"]);
-    let endpoints = format!("{},{}", serve_without_results(), server.url);
+    let endpoints = format!("{},{}", serve_without_results().0, server.url);
     for line in ["rm /a", "mk --in-order /queue job", "set --swap-with-value 1 /a 2"] {
         let words = [&LONG_TIMEOUTS[..], &["--no-sync"], &line.split(' ').collect::<Vec<_>>()].concat();
         assert_eq!(outcome(spinney(), &endpoints, &words).0, Some(4), "{line}");

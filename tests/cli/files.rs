@@ -1,5 +1,6 @@
 //! `export`, `import`, `edit` and `tree`.
 
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -261,6 +262,24 @@ fn an_import_that_exceeds_the_servers_limit_takes_smaller_transactions() {
     let (code, out, err) = run(patient_client(), &words, &text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert_eq!(good(&server, &["ls", "/big"]).lines().count(), 4);
+}
+
+/// The server refuses such a request, and closes the connection, while the client is still sending it.
+#[test]
+fn an_import_that_exceeds_the_limit_for_bodies_takes_smaller_transactions() {
+    let store = spinney::Store::in_memory();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let mut limits = spinney::http::Limits::default();
+    limits.body_bytes = 1 << 20;
+    let _server = spinney::http::Server::new(store.clone()).limits(limits).listen(listener).start().unwrap();
+
+    let value = "x".repeat(600_000);
+    let text = format!(r#"{{"1": "{value}", "2": "{value}", "3": "{value}", "4": "{value}"}}"#);
+    let words = ["--endpoints", &url, "--total-timeout", "1m", "import", "--yes", "/big", "-"];
+    let (code, out, err) = run(patient_client(), &words, &text);
+    assert_eq!((code, err.as_str()), (0, ""), "{out}");
+    assert_eq!(store.list("/big").unwrap().len(), 4);
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub(crate) use cluster::ClusterClient;
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
-pub(crate) use error::{ClientError, ConnectionFault, ErrorBody};
+pub(crate) use error::{ClientError, ErrorBody};
 pub(crate) use history::{HistoryResponse, RecordedChange, RevertResponse};
 pub(crate) use keys::{
     GetRequest, KeysResponse, NodeRole, PrevExist, PutRequest, RemoveRequest, ResponseNode, Watcher,

@@ -176,7 +176,7 @@ impl From<ApplyError> for SaveError {
         let refused = |reason: &str| Self::Refused(CommandFailure::with_code(reason, exit::SERVER_ERROR));
         match error {
             ApplyError::Conflict(failure) => Self::Conflict(failure),
-            ApplyError::Broken(failure) | ApplyError::Unconfirmed(failure) => Self::Unconfirmed(failure),
+            ApplyError::Unconfirmed(failure) => Self::Unconfirmed(failure),
             ApplyError::TooLarge(failure)
             | ApplyError::ValueTooLarge(failure)
             | ApplyError::NoSpace(failure)

@@ -89,9 +89,9 @@ pub(crate) fn check(
 
         match backend.check(&steps[..end], options.with_hidden) {
             Ok(()) => {}
-            // The dry run is probably too large for the server. Skip it, because the server also validates
+            // The dry run is too large for the server. Skip it, because the server also validates
             // each transaction when it is applied.
-            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) => return Ok(()),
+            Err(ApplyError::TooLarge(_)) => return Ok(()),
             // A dry run writes nothing, so the message must not say that changes may have been made.
             Err(ApplyError::Unconfirmed(failure)) => {
                 return Err(explain(ApplyError::Failed(failure), 0, steps.len()));
@@ -139,20 +139,14 @@ pub(crate) fn apply(
     let mut bytes_max = options.bytes_max();
     let mut index = from;
     let mut progress = ProgressBar::new(steps.len());
-    // True if the connection has broken since the last successful transaction. The server may have applied
-    // the changes anyway, so an error of the retry does not prove that nothing was written.
-    let mut is_unconfirmed = false;
 
     while !rest.is_empty() {
         let (batch, after) = rest.split_at(batch_len(rest, bytes_max));
         // The index is raised in the last transaction rather than after it. Otherwise, another client could
         // create an in-order key in between, and its name would get an index that is too low.
         let to = if after.is_empty() { to } else { None };
-        let applied = backend.apply(batch, options.with_hidden, to);
-        is_unconfirmed |= matches!(applied, Err(ApplyError::Broken(_)));
-        match applied {
+        match backend.apply(batch, options.with_hidden, to) {
             Ok(last) => {
-                is_unconfirmed = false;
                 rest = after;
                 index = last;
                 let done = steps.len() - rest.len();
@@ -167,19 +161,10 @@ pub(crate) fn apply(
                     ));
                 }
             }
-            // The batch may be too large for this server, so retry with half its size.
-            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) if batch.len() > 1 => {
+            // The server has refused the size of the batch, so retry with half of it. A broken connection is no
+            // reason to split a batch, because it has many other causes, and the batch may have been applied.
+            Err(ApplyError::TooLarge(_)) if batch.len() > 1 => {
                 bytes_max = batch.iter().map(ImportStep::size).sum::<usize>() / 2;
-            }
-            Err(
-                ApplyError::TooLarge(failure)
-                | ApplyError::Broken(failure)
-                | ApplyError::Conflict(failure)
-                | ApplyError::NoSpace(failure)
-                | ApplyError::Failed(failure),
-            ) if is_unconfirmed => {
-                drop(progress);
-                return Err(explain(ApplyError::Unconfirmed(failure), steps.len() - rest.len(), steps.len()));
             }
             Err(error) => {
                 drop(progress);
@@ -259,7 +244,6 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
     let (text, code) = match error {
         ApplyError::TooLarge(failure)
         | ApplyError::ValueTooLarge(failure)
-        | ApplyError::Broken(failure)
         | ApplyError::Unconfirmed(failure)
         | ApplyError::NoSpace(failure)
         | ApplyError::Failed(failure) => (failure.text().to_owned(), failure.code()),

@@ -52,9 +52,6 @@ pub(crate) enum ApplyError {
     TooLarge(CommandFailure),
     /// The store has refused one of the values because of its size.
     ValueTooLarge(CommandFailure),
-    /// The connection broke. Either the request was too large and the server closed the connection before
-    /// reading all of it, or the server crashed, possibly after applying the changes.
-    Broken(CommandFailure),
     /// Another client has changed or created one of the keys.
     Conflict(CommandFailure),
     /// The server does not support transactions in the v2 API. This is the case for etcd.

@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::base::node::meaning::Role;
 use crate::cli::client::{
-    ClientError, ClusterClient, ConnectionFault, ErrorBody, GetRequest, KeysResponse, NodeRole, PrevExist,
-    PutRequest, RemoveRequest, Request, Response,
+    ClientError, ClusterClient, ErrorBody, GetRequest, KeysResponse, NodeRole, PrevExist, PutRequest,
+    RemoveRequest, Request, Response,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
@@ -380,9 +380,6 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
         // Code 108 is etcd's "Directory not empty".
         ClientError::Refused(refusal) if refusal.code == 108 => {
             ApplyError::NotEmpty { key: refusal.cause.clone() }
-        }
-        ClientError::Connection { fault: ConnectionFault::Broken, .. } => {
-            ApplyError::Broken(CommandFailure::server(error))
         }
         _ if error.is_unconfirmed() => ApplyError::Unconfirmed(timeout_hint(error)),
         ClientError::Refused(refusal)
