@@ -5,6 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::servers::{Server, patient_client, spinney};
+use crate::support::addresses::free_addresses;
 
 /// Exit code, stdout and stderr.
 pub(crate) type Outcome = (i32, String, String);
@@ -152,6 +153,14 @@ fn surplus_arguments_are_rejected() {
         let (code, out, err) = run(spinney(), words, "");
         assert_eq!((code, out.as_str(), err.as_str()), (1, "", "unexpected argument: /b; see --help\n"));
     }
+}
+
+#[test]
+fn the_help_of_cluster_health_has_its_exit_code_without_a_server() {
+    let url = format!("http://{}", free_addresses(1)[0]);
+    let (code, ..) = run(spinney(), &["--endpoints", &url, "cluster-health"], "");
+    let (_, help, _) = run(spinney(), &["cluster-health", "--help"], "");
+    assert!(help.contains(&format!("{code} if no server")), "{code}: {help}");
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::cli::args::values::{number, size, switch};
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit code: 0 if all members are healthy, 5 if not.\n\nExamples:\n  spinney cluster-health\n  spinney \
-        cluster-health --forever"
+    after_help = "Exit code: 0 if the cluster is healthy, 5 if it is not, and 4 if no server lists its members.\n\n\
+        Examples:\n  spinney cluster-health\n  spinney cluster-health --forever"
 )]
 pub(crate) struct ClusterHealth {
     /// Repeat the check every 10 seconds
