@@ -68,6 +68,31 @@ fn only_terminals_get_colours_unless_no_color_is_set() {
 }
 
 #[test]
+fn a_directory_that_is_permitted_only_with_a_slash_gets_a_hint() {
+    let server = Server::spinney(&[]);
+    for key in ["app/port", "other/port"] {
+        server.request("PUT", &format!("/v2/keys/{key}"), "value=8080");
+    }
+    server.enable_authentication("reader", "/app/*");
+    let run = |command, key| {
+        on_terminal(
+            &patient_client(),
+            &["--endpoints", &server.url, "-u", "reader:reader", command, key],
+            ("", ""),
+        )
+    };
+
+    for command in ["ls", "tree", "edit"] {
+        let Some((said, code)) = run(command, "/app") else { return skipped("script") };
+        assert!(said.starts_with("Error:  110: ") && said.ends_with(": write /app/\n"), "{command}: {said}");
+        assert_eq!(code, Some(4));
+    }
+    assert_eq!(run("ls", "/app/").unwrap(), ("/app/port\n".to_owned(), Some(0)));
+    let (said, _) = run("ls", "/other").unwrap();
+    assert!(said.starts_with("Error:  110: ") && !said.contains("slash"), "{said}");
+}
+
+#[test]
 fn an_import_asks_for_confirmation() {
     let server = Server::spinney(&[]);
     let file = server.scratch().join("app.json");

@@ -13,6 +13,7 @@ use tempfile::TempPath;
 
 use super::confirm::confirm;
 use super::export::{editable_document, normalize_key, reject_empty_key};
+use super::read::slash_hint;
 use crate::cli::args::{Edit, TextFormat};
 use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::client::{ClusterClient, GetRequest, PrevExist, PutRequest};
@@ -96,7 +97,9 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFa
             target.edit(EditedDirectory::new(&target, normalize_key(&edit.key)?))
         }
         Err(error) if error.code() == Some(100) => target.edit(EditedValue { target: &target, before: None }),
-        Err(error) => Err(CommandFailure::server(&error)),
+        Err(error) => {
+            Err(slash_hint(context, cluster, key, &error).unwrap_or_else(|| CommandFailure::server(&error)))
+        }
     }
 }
 

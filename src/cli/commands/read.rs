@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write};
 use super::data_dir;
 use super::history::at_index_failure;
 use crate::cli::args::{Get, Ls};
-use crate::cli::client::{GetRequest, ResponseNode};
+use crate::cli::client::{ClientError, ClusterClient, GetRequest, ResponseNode};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
@@ -47,10 +47,12 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure
     };
     let response = match &ls.data_dir {
         Some(path) => data_dir::get(path, &request)?,
-        None => context
-            .cluster()?
-            .get(&request, context.deadline())
-            .map_err(|error| CommandFailure::server(&error))?,
+        None => {
+            let cluster = context.cluster()?;
+            cluster.get(&request, context.deadline()).map_err(|error| {
+                slash_hint(context, &cluster, key, &error).unwrap_or_else(|| CommandFailure::server(&error))
+            })?
+        }
     };
 
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -66,6 +68,31 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure
         output::show(&mut out, &response, &context.format)?;
     }
     Ok(out.flush()?)
+}
+
+/// Returns `error` with a hint if the user may read the directory `key` only as `key/`, as with the usual permission
+/// `/app/*`. Only a terminal gets the hint, so that scripts see the same requests and errors as with etcdctl.
+pub(super) fn slash_hint(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    key: &[u8],
+    error: &ClientError,
+) -> Option<CommandFailure> {
+    // Code 110 is etcd's "Unauthorized".
+    if error.code() != Some(110) || key.ends_with(b"/") || !io::stderr().is_terminal() {
+        return None;
+    }
+    let key = &[key, b"/"].concat();
+    let response = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline());
+    if !response.is_ok_and(|response| response.node.dir) {
+        return None;
+    }
+
+    let failure = CommandFailure::server(error);
+    let key = String::from_utf8_lossy(key);
+    let hint =
+        format!("You may read this directory only with a slash at its end: write {}", terminal::name(&key));
+    Some(CommandFailure::with_code(format_args!("{}{hint}", failure.text()), failure.code()))
 }
 
 /// Prints the keys below `node`, each directory before its children. `shown` escapes the keys for a terminal.

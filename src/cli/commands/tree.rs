@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _, Write};
 use anstyle::{AnsiColor, Style};
 
 use super::history::at_index_failure;
+use super::read::slash_hint;
 use crate::base::node::list::sort_items;
 use crate::cli::args::Tree;
 use crate::cli::client::{GetRequest, ResponseNode};
@@ -27,7 +28,9 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), CommandFa
     let get =
         GetRequest { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..GetRequest::default() };
     let response = cluster.get(&get, context.deadline());
-    let mut response = response.map_err(|error| at_index_failure(&error, &tree.key))?;
+    let mut response = response.map_err(|error| {
+        slash_hint(context, &cluster, key, &error).unwrap_or_else(|| at_index_failure(&error, &tree.key))
+    })?;
     if !tree.all && remove_hidden(&mut response.node) && io::stderr().is_terminal() {
         eprintln!("names that begin with _ are hidden: --all shows them");
     }
