@@ -48,6 +48,17 @@ pub(crate) fn unix_path(url: &str) -> Option<&str> {
     url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:"))
 }
 
+/// Returns whether a client of the URL `given` may also use a URL that a member has `advertised`.
+///
+/// Requests carry passwords and values, so they must not leave TLS or a Unix socket, and a server must not direct them
+/// to a local socket. The caller still has to check the cluster id at `advertised` before it sends a password there.
+pub(crate) fn may_follow(given: &str, advertised: &str) -> bool {
+    let has_tls =
+        |url: &str| url.split_once(':').is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"));
+    let has_socket = unix_path(given).is_some() || unix_path(advertised).is_some();
+    !has_socket && (has_tls(advertised) || !has_tls(given))
+}
+
 /// Splits an address into the host, without brackets, and the port.
 pub(crate) fn split_port(address: &str) -> (&str, Option<&str>) {
     let (host, port) = match address.rsplit_once(':') {
@@ -66,6 +77,13 @@ pub(crate) fn join_port(host: &str, port: u16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_advertised_url_cannot_lead_out_of_tls_or_to_a_socket() {
+        let urls = ["http://a:1", "HTTPS://a:1", "unix:/s"];
+        let allowed = urls.map(|given| urls.map(|advertised| may_follow(given, advertised)));
+        assert_eq!(allowed, [[true, true, false], [false, true, false], [false; 3]]);
+    }
 
     #[test]
     fn splits_urls() {

@@ -14,6 +14,7 @@ use super::error::{ClientError, ErrorBody};
 use super::request::{Deadline, Request, Response};
 use super::settings::WriteSummary;
 use super::transport::Transport;
+use crate::base::model::url::may_follow;
 
 /// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
 pub(crate) struct ClusterClient {
@@ -77,24 +78,17 @@ impl ClusterClient {
         self.endpoints.borrow().iter().map(Endpoint::to_string).collect()
     }
 
-    /// Fetches the list of members, and appends their client URLs to the endpoints. If the user has given a
-    /// Unix socket, nothing is appended, so that the command stays off the network. If the user has given an
-    /// https URL, only https URLs are appended, so that neither a password nor a value leaves TLS.
+    /// Fetches the list of members, and appends those of their client URLs to the endpoints that the client [`may_follow`].
     pub(crate) fn sync_endpoints(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
         let mut endpoints = self.endpoints.borrow_mut();
-        if endpoints.iter().any(|endpoint| endpoint.socket().is_some()) {
-            return Ok(());
-        }
+        let given: Vec<_> = endpoints.iter().map(Endpoint::without_user).collect();
 
         let mut urls: Vec<_> = members.iter().flat_map(|member| &member.client_urls).collect();
         urls.sort_unstable();
         urls.dedup();
-        urls.retain(|url| endpoints.iter().all(|given| given.without_user() != **url));
-        let mut advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
-        if endpoints.iter().any(|given| given.scheme() == "https") {
-            advertised.retain(|endpoint| endpoint.scheme() == "https");
-        }
+        urls.retain(|url| given.iter().all(|given| given != *url && may_follow(given, url)));
+        let advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
         self.transport.trust(&advertised);
 
         // In a single-member cluster, the advertised URL would at best retry a failed request at the same

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
-use crate::base::model::url::{UrlParts, split_port};
+use crate::base::model::url::{UrlParts, may_follow, split_port};
 use crate::http::transport::hosts::HOST_CHECKED;
 use crate::http::transport::response::{X_ETCD_CLUSTER_ID, X_SPINNEY_LEFT_BEHIND};
 use crate::store::readiness::LEFT_BEHIND;
@@ -338,10 +338,9 @@ impl Members {
             let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await;
             let Ok(body) = body else { continue };
             let mut urls = client_urls(&body.to_bytes(), self.tls.is_some());
-            // Requests carry passwords, so they leave TLS only for a URL that the operator has named.
-            if self.endpoints.iter().any(|endpoint| endpoint.starts_with("https:")) {
-                urls.retain(|url| url.starts_with("https:") || self.endpoints.contains(url));
-            }
+            urls.retain(|url| {
+                self.endpoints.contains(url) || self.endpoints.iter().all(|given| may_follow(given, url))
+            });
             if !urls.is_empty() {
                 *self.cluster_id.lock() = cluster_id;
                 return Some(urls);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
+use crate::base::model::url::{UrlParts, join_port, may_follow, split_port, unix_path};
 use crate::base::options::USER;
 use crate::error::excerpt;
 
@@ -40,12 +40,14 @@ impl Address {
 
     /// Returns true if a mirror may connect to `other`, an address that the member at `self` has advertised.
     ///
-    /// The mirror will send its password there, so both addresses must be TCP, and must agree on whether they
-    /// use TLS and whether they are local. Otherwise the password could leave TLS or a local tunnel, or reach
-    /// an unrelated program on the mirror's own host.
+    /// A mirror is stricter than [`may_follow`]. It may lack the CAs to move from plain HTTP to TLS. And both addresses
+    /// must be local or both remote, so that its password neither leaves a local tunnel, nor reaches an unrelated
+    /// program on its own host.
     pub(super) fn may_refer_to(&self, other: &Self) -> bool {
-        let are_tcp = matches!((self, other), (Self::Tcp { .. }, Self::Tcp { .. }));
-        are_tcp && self.has_tls() == other.has_tls() && self.is_local() == other.is_local()
+        let begins_tls = other.has_tls() && !self.has_tls();
+        may_follow(&self.to_string(), &other.to_string())
+            && !begins_tls
+            && self.is_local() == other.is_local()
     }
 
     fn is_local(&self) -> bool {
