@@ -8,6 +8,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use super::parts::PartWriter;
 use super::revert::{Revert, queues_below};
 use super::{Store, View, Waiter, block_on, parse, parts, tickets};
 use crate::base::collections::sort;
@@ -18,15 +19,13 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::waiting;
+use crate::engine::Retries;
 use crate::error::Error;
 use crate::state::tree::{
     AttributedTransaction, Command, ForgottenKeys, Operation, Purpose, RebuiltNode, Transaction,
     possible_queues, undo,
 };
 use crate::state::watch::{Filter, UndoableHistory};
-
-/// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
-const ATTEMPTS_MAX: usize = 200;
 
 /// The first attempts of a revert are strict: they fail if the directory has changed since it was read. After
 /// this many attempts, the revert drops that condition, so that it can succeed in a busy directory.
@@ -397,36 +396,32 @@ impl Store {
             }
             let wanted = store.revert_target(&dir, index)?;
 
-            let mut changes = Vec::new();
-            let mut failure = Error::Contended;
-            'attempts: for attempt in 0..ATTEMPTS_MAX {
-                let is_strict = attempt < STRICT_ATTEMPTS;
-
-                // Each attempt starts from the current tree, so it skips what earlier attempts have restored.
-                let commands = match store.revert_commands(&dir, &wanted, is_strict, &note, bytes_max) {
-                    Ok(commands) => commands,
-                    Err(error) => {
-                        failure = error;
-                        break;
-                    }
-                };
-                for command in commands {
-                    let result = submit(command);
-                    match result.await {
-                        Ok(applied) => changes.extend(applied),
-                        Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => continue 'attempts,
-                        // Another writer has created, deleted or replaced a key since it was read.
-                        Err(error) if !is_strict && error.index().is_some() => continue 'attempts,
-                        Err(error) => {
-                            failure = error;
-                            break 'attempts;
-                        }
-                    }
-                }
-                return Ok(changes);
-            }
-            Err(if changes.is_empty() { failure } else { parts::interrupted(failure) })
+            let mut writer = PartWriter::new(submit);
+            let result = store.write_revert(&dir, &wanted, &note, bytes_max, &mut writer).await;
+            writer.finish(result)
         })
+    }
+
+    /// Turns `dir` into `wanted`. Each attempt starts from the current tree, so it skips what earlier attempts have restored.
+    async fn write_revert<F: Future<Output = Result<Vec<Arc<Change>>, Error>>>(
+        &self,
+        dir: &Key,
+        wanted: &EarlierNode,
+        note: &str,
+        bytes_max: usize,
+        writer: &mut PartWriter<impl Fn(Command) -> F>,
+    ) -> Result<(), Error> {
+        let mut retries = Retries::default();
+        loop {
+            let is_strict = retries.conflicts() < STRICT_ATTEMPTS;
+            let commands = self.revert_commands(dir, wanted, is_strict, note, bytes_max)?;
+            match writer.write(commands).await {
+                Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => retries.after_conflict()?,
+                // Another writer has created, deleted or replaced a key since it was read.
+                Err(error) if !is_strict && error.index().is_some() => retries.after_conflict()?,
+                result => return result,
+            }
+        }
     }
 
     /// Returns the queues below `dir` that a revert to `index` skips, whether they exist now or existed then, in the order of
@@ -528,17 +523,19 @@ impl Store {
 
         // Guards do not care whether files with a TTL are restored, because guarded directories contain none.
         let wanted = EarlierNode { node: self.node_at(dir, index).await?, ..EarlierNode::default() };
-        for _ in 0..ATTEMPTS_MAX {
+        let mut retries = Retries::default();
+        loop {
             let view = self.view();
             let operations = self.revert_operations(dir, &wanted, &view, true)?;
             let command = Command::Transaction(Transaction::of(operations));
             match self.engine().check(&command) {
                 // Another writer has created, deleted or replaced a key since it was read.
-                Err(error) if error.index().is_some_and(|index| index > view.index()) => {}
+                Err(error) if error.index().is_some_and(|index| index > view.index()) => {
+                    retries.after_conflict()?
+                }
                 result => return result,
             }
         }
-        Err(Error::Contended)
     }
 }
 

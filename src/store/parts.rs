@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::View;
 use crate::base::model::codec;
+use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
@@ -91,6 +92,40 @@ pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_m
         parts.push(with_note(part, note));
     }
     parts
+}
+
+/// Submits parts, and collects their changes, also over several plans of one call.
+pub(super) struct PartWriter<S> {
+    submit: S,
+    changes: Vec<Arc<Change>>,
+}
+
+impl<S: Fn(Command) -> F, F: Future<Output = Result<Vec<Arc<Change>>, Error>>> PartWriter<S> {
+    pub(super) fn new(submit: S) -> Self {
+        Self { submit, changes: Vec::new() }
+    }
+
+    /// Applies `parts` in order, until one fails.
+    pub(super) async fn write(&mut self, parts: Vec<Command>) -> Result<(), Error> {
+        for part in parts {
+            let pending = (self.submit)(part);
+            self.changes.extend(pending.await?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_written(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Returns all changes if the call's `result` is a success. Otherwise, the error tells whether any were made.
+    pub(super) fn finish(self, result: Result<(), Error>) -> Result<Vec<Arc<Change>>, Error> {
+        match result {
+            Ok(()) => Ok(self.changes),
+            Err(error) if self.has_written() => Err(interrupted(error)),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 /// Wraps the error of a part that has failed after earlier parts were applied. The plain error would tell the

@@ -12,16 +12,10 @@ use super::permissions::{Denial, EffectivePermissions};
 use super::record::User;
 use super::registry::{RecordKind, Registry};
 use crate::base::model::key::{AUTH_ENABLED, Key};
+use crate::engine::Retries;
 use crate::error::Error;
 use crate::state::tree::{Command, Delete, Operation, Purpose, PutCommand, Transaction, Value};
 use crate::store::Store;
-
-/// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
-/// one grant succeeds in each round of attempts.
-const ATTEMPTS_MAX: usize = 100;
-
-/// The error of a change that has conflicted with a concurrent request in every attempt.
-pub(in crate::http) struct RecordContended;
 
 /// A request whose sender has been found to hold the role `root`.
 pub(in crate::http) struct Administrator<'a> {
@@ -65,10 +59,11 @@ impl<'a> Administrator<'a> {
         plan: impl Fn(&Registry, &mut RecordChanges) -> Result<T, E>,
     ) -> Result<T, E>
     where
-        E: From<Error> + From<Denial> + From<RecordContended>,
+        E: From<Error> + From<Denial>,
     {
         let store = self.requester.context.store();
-        for _ in 0..ATTEMPTS_MAX {
+        let mut retries = Retries::default();
+        loop {
             self.requester.renew(&mut self.permissions).await;
             self.permissions.check_root()?;
 
@@ -84,11 +79,10 @@ impl<'a> Administrator<'a> {
 
             match changes.apply(store, &self.permissions).await {
                 Ok(()) => return Ok(planned),
-                Err(Error::CompareFailed { .. }) => {}
+                Err(Error::CompareFailed { .. }) => retries.after_conflict()?,
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(RecordContended.into())
     }
 }
 

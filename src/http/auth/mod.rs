@@ -34,7 +34,7 @@ use axum::http::Request;
 use crate::base::problem::{HealthProblem, OPEN_TO_GUESTS, ProblemKind};
 pub(in crate::http) use access::{Requester, WriteRetries, hide_failed_condition};
 #[cfg(feature = "v3")]
-pub(in crate::http) use administration::{Administrator, RecordChanges, RecordContended};
+pub(in crate::http) use administration::{Administrator, RecordChanges};
 pub(in crate::http) use credentials::{describe_sender, has_credentials};
 pub(in crate::http) use permissions::{Access, Denial, EffectivePermissions};
 #[cfg(feature = "v3")]

@@ -7,7 +7,7 @@ use axum::http::{Method, StatusCode};
 use serde::Serialize;
 
 use super::access::Requester;
-use super::administration::{Administrator, RecordChanges, RecordContended};
+use super::administration::{Administrator, RecordChanges};
 use super::permissions::Denial;
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{RecordKind, Registry};
@@ -492,19 +492,18 @@ impl AuthError {
 
 impl From<Error> for AuthError {
     fn from(error: Error) -> Self {
-        Self::Store(error.into())
+        match error {
+            Error::Contended => {
+                Self::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again.")
+            }
+            error => Self::Store(error.into()),
+        }
     }
 }
 
 impl From<Denial> for AuthError {
     fn from(_: Denial) -> Self {
         Self::Unauthorized
-    }
-}
-
-impl From<RecordContended> for AuthError {
-    fn from(_: RecordContended) -> Self {
-        Self::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again.")
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::wire::{Code, Status};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::{Denial, RecordContended};
+use crate::http::auth::Denial;
 use crate::http::transport::memory::BuffersFull;
 use crate::state::replica::HistoryError;
 use crate::state::tree::v3;
@@ -69,12 +69,6 @@ impl From<Denial> for Status {
             Denial::GuestLacksPermission => Self::USER_EMPTY,
             Denial::UserLacksPermission => Self::PERMISSION_DENIED,
         }
-    }
-}
-
-impl From<RecordContended> for Status {
-    fn from(_: RecordContended) -> Self {
-        Self::TOO_MANY_REQUESTS
     }
 }
 

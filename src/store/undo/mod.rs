@@ -9,22 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::plan::Undo;
+use super::parts::PartWriter;
 use super::{Store, View, Waiter, parts};
 use crate::base::model::edit::Edit;
 use crate::base::model::event::{Change, Effect};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::engine::Retries;
 use crate::error::Error;
 use crate::state::tree::{Command, Operation, Transaction, removes_directory, undo};
 
 /// A mirror asks its member for this many directories of one parent singly. Beyond that, it asks once for the parent.
 #[cfg(feature = "connect")]
 const SIBLING_REQUESTS_MAX: usize = 16;
-
-/// An undo is planned again if another client changes one of its keys just before it is applied. The next plan
-/// usually finds a conflict, unless that client keeps filling and emptying a directory.
-const PLANS_MAX: usize = 20;
 
 impl Store {
     /// Takes back `edit`, and returns the changes that this made. Only the keys that the edit has touched change,
@@ -83,7 +81,9 @@ impl Store {
         Waiter::new(async move {
             store.limits().note(&note)?;
 
-            'plans: for _ in 0..PLANS_MAX {
+            let mut writer = PartWriter::new(submit);
+            let mut retries = Retries::default();
+            loop {
                 let view = store.latest().await?;
                 let operations = store.plan_undo(&edit, &view).await?;
                 let commands = parts::split(&view, operations.clone(), &note, bytes_max);
@@ -94,19 +94,17 @@ impl Store {
                     store.engine().check(&Command::Transaction(whole))?;
                 }
 
-                let mut changes = Vec::new();
-                for command in commands {
-                    let result = submit(command);
-                    match result.await {
-                        Ok(applied) => changes.extend(applied),
-                        Err(error) if !changes.is_empty() => return Err(parts::interrupted(error)),
-                        Err(error) if error.index().is_some_and(|at| at > view.index()) => continue 'plans,
-                        Err(error) => return Err(error),
+                match writer.write(commands).await {
+                    // Another client has just changed one of the keys. The next plan usually finds a conflict, unless
+                    // that client keeps filling and emptying a directory.
+                    Err(error)
+                        if !writer.has_written() && error.index().is_some_and(|at| at > view.index()) =>
+                    {
+                        retries.after_conflict()?;
                     }
+                    result => return writer.finish(result),
                 }
-                return Ok(changes);
             }
-            Err(Error::Contended)
         })
     }
 
