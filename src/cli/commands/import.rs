@@ -21,7 +21,7 @@ use crate::cli::transfer::backend::{Backend, StoredSubtree};
 use crate::cli::transfer::document::{Children, Document, Expansion, below, name};
 use crate::cli::transfer::formats::{self, FileContent, Incompleteness, Metadata, Selection};
 use crate::cli::transfer::plan::{
-    ImportPlan, ImportRules, RemainingTtls, follow_moves, left_behind, show_left_behind,
+    ImportPlan, ImportRules, RemainingTtls, Source, follow_moves, left_behind, show_left_behind,
 };
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
@@ -39,9 +39,9 @@ const EXIT_NOT_COMPARED: u8 = 2;
 /// Everything that an import needs to know about a file, apart from its keys and values.
 #[derive(Default)]
 pub(super) struct ImportSource {
-    /// The remaining TTLs of the keys, or `None` if the file does not record TTLs. Backups and files written
-    /// by `export --all` record them, but ordinary files do not.
-    pub(super) ttls: Option<RemainingTtls>,
+    pub(super) kind: Source,
+    /// The TTLs that the file records.
+    pub(super) ttls: RemainingTtls,
     /// The index of the store that the file was exported from. Only files written by `export --all` and dumps
     /// of etcd record it.
     pub(super) index: Option<u64>,
@@ -140,12 +140,17 @@ fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandF
     } else {
         Some(HiddenTwin::Refuse)
     };
-    let ttls = metadata.as_ref().map(|metadata| absolute_ttls(&key, &metadata.ttl));
-    let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
+    let kind = match metadata {
+        None => Source::PlainFile,
+        Some(Metadata { index: None, .. }) => Source::Backup,
+        Some(_) => Source::StoreCopy,
+    };
+    let Metadata { index, ttl, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
     let source = ImportSource {
-        ttls,
+        kind,
+        ttls: absolute_ttls(&key, &ttl),
         index,
         lists,
         nulls,
@@ -177,6 +182,7 @@ pub(super) fn import_source(
     mode: &ImportMode,
 ) -> Result<(), CommandFailure> {
     let ImportSource {
+        kind,
         mut ttls,
         index: source_index,
         mut lists,
@@ -233,8 +239,8 @@ pub(super) fn import_source(
         settings: outline.directories.clone(),
         lists,
         nulls,
+        source: kind,
         ttls,
-        copies_store: source_index.is_some(),
         stale,
         has_entries,
         named: Some(key.to_owned()),

@@ -29,7 +29,7 @@ use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
 use crate::cli::transfer::document::{Children, Document, name};
-use crate::cli::transfer::plan::RemainingTtls;
+use crate::cli::transfer::plan::{RemainingTtls, Source};
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::StoredNode;
 use crate::compat::key_encoding;
@@ -306,7 +306,12 @@ fn restore_to_server(
     };
 
     let mut backend = Backend::connect(context)?;
-    let source = ImportSource { ttls: Some(saved.ttls), secrets: saved.secrets, ..ImportSource::default() };
+    let source = ImportSource {
+        kind: Source::Backup,
+        ttls: saved.ttls,
+        secrets: saved.secrets,
+        ..ImportSource::default()
+    };
     // `read_backup` has verified that the file is complete.
     import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;
 

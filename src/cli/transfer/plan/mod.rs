@@ -35,6 +35,19 @@ const TTL_EXCESS_MAX: u64 = 5;
 /// also mean that a client has refreshed the original key since it was copied.
 const TTL_DEFICIT_MAX: u64 = 1;
 
+/// What kind of file is imported.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A file that says nothing about TTLs, and may contain U+FFFD in place of bytes that are not UTF-8.
+    #[default]
+    PlainFile,
+    /// A backup, or another file that records TTLs, but no index.
+    Backup,
+    /// A file with the TTLs and the index of another store, as from `export --all`. The import makes an exact copy:
+    /// it adjusts stored TTLs to match the file, and pruning also removes keys with a TTL.
+    StoreCopy,
+}
+
 /// The options that decide which keys an import may change or remove.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportRules {
@@ -49,13 +62,9 @@ pub(crate) struct ImportRules {
     pub(crate) lists: BTreeSet<String>,
     /// The keys that the file sets to `null`. They are removed even without `prune`, and even if they have a TTL.
     pub(crate) nulls: BTreeSet<String>,
-    /// The remaining TTLs recorded in a backup, a dump of etcd's v2 API, or a file written by `export --all`.
-    /// This is `None` for ordinary files, which say nothing about TTLs, and may contain U+FFFD in place of
-    /// bytes that are not UTF-8.
-    pub(crate) ttls: Option<RemainingTtls>,
-    /// Whether the import makes an exact copy of another store, as with a file written by `export --all`. If
-    /// so, stored TTLs are adjusted to match the file, and `prune` also removes keys with a TTL.
-    pub(crate) copies_store: bool,
+    pub(crate) source: Source,
+    /// The TTLs that the file records.
+    pub(crate) ttls: RemainingTtls,
     /// Keys in the file that must not be written, because the process that kept them alive may have stopped
     /// since the export.
     pub(crate) stale: BTreeSet<String>,
@@ -168,17 +177,48 @@ pub(crate) enum Precondition {
 }
 
 impl ImportStep {
+    fn create_value(key: &str, value: &[u8]) -> Self {
+        Self { after: Some(value.to_vec()), ..Self::new(key, Precondition::Absent) }
+    }
+
+    fn create_dir(key: &str) -> Self {
+        Self { is_dir: true, ..Self::create_value(key, &[]) }
+    }
+
     /// Returns the change that gives the stored value `node` a new `value`, and keeps its deadline.
     pub(crate) fn overwrite(node: &StoredNode, value: &[u8]) -> Self {
         Self {
-            key: node.key.clone(),
-            is_dir: false,
-            before: Some(node.value().to_vec()),
             after: Some(value.to_vec()),
-            ttl_before: node.ttl,
             ttl: node.ttl,
             keeps_deadline: node.ttl.is_some(),
-            precondition: Precondition::Index(node.modified),
+            ..Self::remove_value(node)
+        }
+    }
+
+    /// Returns the change that replaces the TTL of the stored directory `key`.
+    fn change_dir_ttl(key: &str, ttl_before: Option<u64>) -> Self {
+        Self { ttl_before, precondition: Precondition::Directory, ..Self::create_dir(key) }
+    }
+
+    fn remove_value(node: &StoredNode) -> Self {
+        let before = Some(node.value().to_vec());
+        Self { before, ttl_before: node.ttl, ..Self::new(&node.key, Precondition::Index(node.modified)) }
+    }
+
+    fn remove_dir(node: &StoredNode) -> Self {
+        Self { is_dir: true, ttl_before: node.ttl, ..Self::new(&node.key, Precondition::Empty) }
+    }
+
+    fn new(key: &str, precondition: Precondition) -> Self {
+        Self {
+            key: key.to_owned(),
+            is_dir: false,
+            before: None,
+            after: None,
+            ttl_before: None,
+            ttl: None,
+            keeps_deadline: false,
+            precondition,
             role: Role::Data,
             is_secret: false,
             continues_queue: false,
@@ -282,7 +322,7 @@ impl ImportPlan {
     /// The result is empty for a backup or a full export, because such keys were hidden in the original
     /// store, too.
     fn new_hidden_keys(&self, key: &str) -> Vec<String> {
-        if self.rules.ttls.is_some() {
+        if self.rules.source != Source::PlainFile {
             return Vec::new();
         }
 
@@ -306,7 +346,7 @@ impl ImportPlan {
                 |node: &StoredNode| matches!(wanted, Document::Value(value) if value == node.value());
             if !stored.is_some_and(is_same) {
                 self.leased.push(key.to_owned());
-                if self.rules.ttls.is_none() {
+                if self.rules.source == Source::PlainFile {
                     self.unwritten.push(key.to_owned());
                 }
             }
@@ -367,17 +407,15 @@ impl ImportPlan {
             }
             // Writing a key creates the directories above it. So a new directory requires its own step only
             // if it is empty or gets a TTL.
-            _ if children.is_empty() || self.ttl(key).is_some() => {
-                self.add_step(key, true, None, None, Some(Vec::new()), Precondition::Absent)
-            }
+            _ if children.is_empty() || self.ttl(key).is_some() => self.add_step(ImportStep::create_dir(key)),
             _ => {}
         }
 
         if let Some(stored) = stored
-            && self.rules.copies_store
+            && self.rules.source == Source::StoreCopy
             && self.ttl_differs(key, stored)
         {
-            self.add_step(key, true, None, stored.ttl, Some(Vec::new()), Precondition::Directory);
+            self.add_step(ImportStep::change_dir_ttl(key, stored.ttl));
         }
 
         if has_queue {
@@ -393,7 +431,7 @@ impl ImportPlan {
             self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
 
-        if self.rules.ttls.is_none() && !children.contains_key(BINDING_NAME) {
+        if self.rules.source == Source::PlainFile && !children.contains_key(BINDING_NAME) {
             let binding = existing.get(BINDING_NAME).copied();
             if self.rules.lists.contains(key) {
                 let is_changed = self.steps.len() > earlier_steps;
@@ -415,7 +453,7 @@ impl ImportPlan {
 
         // In most formats, the top level cannot be a list.
         if becomes_map && stored.key != self.root && binding.value() == WHOLE_LIST.as_bytes() {
-            self.remove_value(binding);
+            self.add_step(ImportStep::remove_value(binding));
         }
     }
 
@@ -424,7 +462,7 @@ impl ImportPlan {
     fn stays_with_directory(&self, name: &str) -> bool {
         is_settings_record(name)
             || name == SECRET_MARKS_NAME
-            || is_hidden(name) && self.rules.ttls.is_some() && !self.rules.prunes_hidden
+            || is_hidden(name) && self.rules.source != Source::PlainFile && !self.rules.prunes_hidden
     }
 
     /// Marks the list at `key` as whole if settings could mistake it for edits of single items of the list in their
@@ -453,28 +491,20 @@ impl ImportPlan {
     /// Plans a write of `value` to `key`, unless the stored value and TTL match the file already.
     fn compare_value(&mut self, key: &str, stored: Option<&StoredNode>, value: &[u8]) {
         let Some(node) = stored else {
-            return self.add_step(key, false, None, None, Some(value.to_vec()), Precondition::Absent);
+            return self.add_step(ImportStep::create_value(key, value));
         };
 
         // If a stored value is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
         // bytes. That lossy copy must not overwrite the original.
         let is_lossy_copy = || {
-            self.rules.ttls.is_none()
+            self.rules.source == Source::PlainFile
                 && !node.is_text()
                 && str::from_utf8(value).is_ok_and(|text| text.contains('\u{fffd}'))
         };
         let value_differs = node.value() != value && !is_lossy_copy();
         if value_differs || self.ttl_differs(key, node) {
-            let before = Some(node.value().to_vec());
-            self.add_step(
-                key,
-                false,
-                before,
-                node.ttl,
-                Some(value.to_vec()),
-                Precondition::Index(node.modified),
-            );
-        } else if self.rules.ttls.is_none() && node.ttl.is_some() {
+            self.add_step(ImportStep::overwrite(node, value));
+        } else if self.rules.source == Source::PlainFile && node.ttl.is_some() {
             self.expiring.push(key.to_owned());
         }
     }
@@ -520,8 +550,8 @@ impl ImportPlan {
     /// stays if any key below it does.
     fn remove_or_keep(&mut self, node: &StoredNode) -> bool {
         let is_null = self.rules.is_null(&node.key);
-        let is_spared =
-            !self.rules.prunes(&node.key) || node.ttl.is_some() && !self.rules.copies_store && !is_null;
+        let is_spared = !self.rules.prunes(&node.key)
+            || node.ttl.is_some() && self.rules.source != Source::StoreCopy && !is_null;
         let is_kept_hidden =
             is_hidden(name(&node.key)) && !self.rules.prunes_hidden && !self.rules.nulls.contains(&node.key);
 
@@ -563,7 +593,7 @@ impl ImportPlan {
         }
 
         let StoredContent::Directory(nodes) = &node.content else {
-            self.remove_value(node);
+            self.add_step(ImportStep::remove_value(node));
             return true;
         };
 
@@ -580,20 +610,15 @@ impl ImportPlan {
         }
         if becomes_empty {
             records.into_iter().for_each(|record| self.remove_all(record));
-            self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
+            self.add_step(ImportStep::remove_dir(node));
         }
         becomes_empty
-    }
-
-    fn remove_value(&mut self, node: &StoredNode) {
-        let before = Some(node.value().to_vec());
-        self.add_step(&node.key, false, before, node.ttl, None, Precondition::Index(node.modified));
     }
 
     /// Returns whether a stored key looks like an entry of a table of JSON values. Numbers and bools do not count,
     /// because any setting can look like them. A backup or a full export says exactly how each key is to be stored.
     fn may_be_entry(&self, node: &StoredNode) -> bool {
-        self.rules.ttls.is_none()
+        self.rules.source == Source::PlainFile
             && matches!(node.value().first(), Some(b'{' | b'[' | b'"'))
             && is_json(node.value())
     }
@@ -607,14 +632,14 @@ impl ImportPlan {
 
     /// Returns the TTL of a key in the file, in seconds.
     fn ttl(&self, key: &str) -> Option<u64> {
-        self.rules.ttls.as_ref()?.get(key).copied()
+        self.rules.ttls.get(key).copied()
     }
 
     /// Returns whether the current TTL of `node` has to change.
     fn ttl_differs(&self, key: &str, node: &StoredNode) -> bool {
         match (self.ttl(key), node.ttl) {
-            _ if self.rules.ttls.is_none() => false,
-            (Some(wanted), Some(ttl)) if self.rules.copies_store => {
+            _ if self.rules.source == Source::PlainFile => false,
+            (Some(wanted), Some(ttl)) if self.rules.source == Source::StoreCopy => {
                 ttl > wanted.saturating_add(TTL_EXCESS_MAX) || wanted > ttl.saturating_add(TTL_DEFICIT_MAX)
             }
             (wanted, ttl) => wanted.is_some() != ttl.is_some(),
@@ -622,30 +647,13 @@ impl ImportPlan {
     }
 
     /// Appends a change to the plan. Unless the change is a removal, its new TTL comes from the file.
-    fn add_step(
-        &mut self,
-        key: &str,
-        is_dir: bool,
-        before: Option<Vec<u8>>,
-        ttl_before: Option<u64>,
-        after: Option<Vec<u8>>,
-        precondition: Precondition,
-    ) {
-        let kept_ttl = ttl_before.filter(|_| self.rules.has_entries);
-        let ttl = if after.is_some() { self.ttl(key).or(kept_ttl) } else { None };
-        self.steps.push(ImportStep {
-            key: key.to_owned(),
-            is_dir,
-            before,
-            after,
-            ttl_before,
-            ttl,
-            keeps_deadline: !is_dir && ttl.is_some() && self.ttl(key).is_none(),
-            precondition,
-            role: Role::Data,
-            is_secret: false,
-            continues_queue: false,
-        });
+    fn add_step(&mut self, mut step: ImportStep) {
+        if !step.is_removal() {
+            let in_file = self.ttl(&step.key);
+            step.ttl = in_file.or(step.ttl_before.filter(|_| self.rules.has_entries));
+            step.keeps_deadline = !step.is_dir && step.ttl.is_some() && in_file.is_none();
+        }
+        self.steps.push(step);
     }
 
     /// Prints the changes as a diff.
@@ -776,9 +784,8 @@ fn is_json(value: &[u8]) -> bool {
 /// In the v3 API, `/a` can have a value while `/a/b` exists, too. The tree then makes `/a` a directory, and
 /// stores its value in `/a/_%value`. If `/a/b` is attached to a lease, it can appear or disappear at any
 /// time, and an import must not touch it. So the value of `/a` may have moved since the export or backup.
-pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, ttls: &mut Option<RemainingTtls>) {
+pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, ttls: &mut RemainingTtls) {
     let mut move_ttl = |from: &str, to: &str| {
-        let Some(ttls) = ttls else { return };
         if let Some(ttl) = ttls.remove(from) {
             ttls.insert(to.to_owned(), ttl);
         }
@@ -933,8 +940,9 @@ mod tests {
         let wanted = formats::read(r#"{"lock": "me"}"#, TextFormat::Json, "/d").unwrap().document.unwrap();
         let changes = |existing, in_file| {
             let lock = StoredNode { ttl: Some(existing), ..file("/d/lock", b"me", 7) };
-            let ttls = Some(RemainingTtls::from([("/d/lock".to_owned(), in_file)]));
-            let rules = ImportRules { prune: true, ttls, copies_store: true, ..ImportRules::default() };
+            let ttls = RemainingTtls::from([("/d/lock".to_owned(), in_file)]);
+            let rules =
+                ImportRules { prune: true, ttls, source: Source::StoreCopy, ..ImportRules::default() };
             ImportPlan::new("/d", Some(&directory("/d", vec![lock])), &wanted, rules).unwrap().steps.len()
         };
         assert_eq!([59, 60, 65].map(|existing| changes(existing, 60)), [0; 3]);
@@ -949,12 +957,7 @@ mod tests {
         };
         let text = r#"{"a": "me", "b": "you", "g": {"h": "gone"}}"#;
         let wanted = formats::read(text, TextFormat::Json, "/d").unwrap().document.unwrap();
-        let copy = || ImportRules {
-            prune: true,
-            ttls: Some(RemainingTtls::new()),
-            copies_store: true,
-            ..ImportRules::default()
-        };
+        let copy = || ImportRules { prune: true, source: Source::StoreCopy, ..ImportRules::default() };
         let rules = ImportRules { stale: ["/d/g/h".to_owned()].into(), ..copy() };
         let plan = ImportPlan::new("/d", Some(&stored(NodeRole::KeptAlive)), &wanted, rules).unwrap();
         assert_eq!(plan.steps, []);

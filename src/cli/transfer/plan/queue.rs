@@ -1,6 +1,6 @@
 //! Plans the changes of a queue, which is written as a whole or left alone.
 
-use super::{ImportPlan, Precondition};
+use super::{ImportPlan, ImportStep};
 use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::meaning::{CLAIMS_NAME, Role, TASKS_NAME, TICKETS_NAME};
 use crate::base::node::ticket::Ticket;
@@ -142,9 +142,9 @@ impl ImportPlan {
     pub(super) fn remove_all(&mut self, node: &StoredNode) {
         if node.is_dir() {
             node.children().iter().for_each(|child| self.remove_all(child));
-            self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
+            self.add_step(ImportStep::remove_dir(node));
         } else {
-            self.remove_value(node);
+            self.add_step(ImportStep::remove_value(node));
         }
     }
 
@@ -156,12 +156,8 @@ impl ImportPlan {
                     .iter()
                     .for_each(|(name, child)| self.add_all(&below(key, name), child, Role::Data));
             }
-            Document::Directory(_) => {
-                self.add_step(key, true, None, None, Some(Vec::new()), Precondition::Absent)
-            }
-            Document::Value(value) => {
-                self.add_step(key, false, None, None, Some(value.clone()), Precondition::Absent)
-            }
+            Document::Directory(_) => self.add_step(ImportStep::create_dir(key)),
+            Document::Value(value) => self.add_step(ImportStep::create_value(key, value)),
         }
         self.steps.last_mut().expect("a step was just added").role = role;
     }
