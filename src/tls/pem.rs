@@ -1,7 +1,6 @@
 //! Certificates and private keys in PEM files.
 //!
-//! encoding_rs decodes a file, and rustls parses its sections. If a file has another format, the error explains
-//! how to convert it.
+//! rustls parses the sections of a file. If a file has another format, the error explains how to convert it.
 //!
 //! Invariant: no error message quotes the content of a file, since the content may be a private key.
 
@@ -161,7 +160,9 @@ fn read(path: &Path, command: &str) -> io::Result<String> {
             let convert = format!("`{convert} -in {} -out new.pem`", shown(path));
             Err(unusable(path, format_args!("it is in {form}, not PEM; {convert} converts it")))
         }
-        text => Ok(encoding_rs::UTF_8.decode(text).0.into_owned()),
+        [0xff, 0xfe, units @ ..] => Ok(String::from_utf16le_lossy(units)),
+        [0xfe, 0xff, units @ ..] => Ok(String::from_utf16be_lossy(units)),
+        text => Ok(String::from_utf8_lossy(text).into_owned()),
     }
 }
 
@@ -189,8 +190,7 @@ mod tests {
     fn keys_are_read_from_files_with_changed_line_ends_and_encodings() {
         let lines = format!("-----BEGIN PRIVATE KEY-----\n{KEY}\n-----END PRIVATE KEY-----\n");
         let right = STANDARD.decode(KEY).unwrap();
-        let mut utf16 = vec![0xff, 0xfe];
-        utf16.extend(lines.encode_utf16().flat_map(|unit| [unit as u8, (unit >> 8) as u8]));
+        let units = || "\u{feff}".encode_utf16().chain(lines.encode_utf16());
         for text in [
             lines.clone().into_bytes(),
             format!("Bag Attributes\n    friendlyName: Jürgen\n{lines}").into_bytes(),
@@ -198,7 +198,8 @@ mod tests {
             lines.replace('\n', "\r\n").into_bytes(),
             lines.replace('\n', "\n    ").into_bytes(),
             format!("\u{feff}{lines}").into_bytes(),
-            utf16,
+            units().flat_map(|unit| [unit as u8, (unit >> 8) as u8]).collect(),
+            units().flat_map(|unit| [(unit >> 8) as u8, unit as u8]).collect(),
         ] {
             assert_eq!(read_key(&text).unwrap(), right, "{}", String::from_utf8_lossy(&text));
         }

@@ -1,7 +1,6 @@
 //! Decodes files in the encodings that editors and spreadsheets use.
 
-use encoding_rs::UTF_8;
-use encoding_rs::mem::decode_latin1;
+use std::string::FromUtf16Error;
 
 use crate::cli::args::TextFormat;
 
@@ -25,32 +24,35 @@ pub(crate) fn decode(bytes: Vec<u8>, format: TextFormat) -> Result<String, Strin
         return Err(format!("the file is compressed with {name}; unpack it first, such as with `{command}`"));
     }
 
-    // A byte order mark overrides the encoding that is given here.
-    let (mut text, encoding, is_malformed) = UTF_8.decode(&bytes);
-
-    // UTF-16 without its mark can be valid UTF-8, and UTF-32 can be valid UTF-16. Their zeros give them away.
-    if text.chars().take(2).any(|character| character == '\0') {
-        return Err(
-            "the file begins with zero bytes, like UTF-32 or UTF-16 without a byte order mark; save it as \
-                    UTF-8, or convert it, such as with `iconv -f UTF-16LE -t UTF-8`"
-                .to_owned(),
-        );
-    }
-    if encoding != UTF_8 {
-        if is_malformed || text.contains('\0') {
-            return Err("the file begins like UTF-16 but is not valid; save it as UTF-8".to_owned());
+    let text = match bytes.as_slice() {
+        // UTF-16 without its mark can be valid UTF-8, and UTF-32 can be valid UTF-16. Their zeros give them away.
+        [0, ..] | [_, 0, ..] | [0xff, 0xfe, 0, 0, ..] => {
+            return Err("the file begins with zero bytes, like UTF-32 or UTF-16 without a byte order mark; save it as \
+                        UTF-8, or convert it, such as with `iconv -f UTF-16LE -t UTF-8`"
+                .to_owned());
         }
-    } else if let Err(error) = str::from_utf8(&bytes) {
-        // Java defines Latin-1 as the encoding of .properties files.
-        if format != TextFormat::Properties || !is_latin1(&bytes) {
-            return Err(not_utf8(&bytes, error.valid_up_to()));
-        }
-        text = decode_latin1(&bytes);
-    }
+        [0xff, 0xfe, units @ ..] => check_utf16(String::from_utf16le(units))?,
+        [0xfe, 0xff, units @ ..] => check_utf16(String::from_utf16be(units))?,
+        bytes => match str::from_utf8(bytes) {
+            Ok(text) => text.trim_prefix('\u{feff}').to_owned(),
+            // Java defines Latin-1 as the encoding of .properties files.
+            Err(_) if format == TextFormat::Properties && is_latin1(bytes) => {
+                bytes.iter().copied().map(char::from).collect()
+            }
+            Err(error) => return Err(not_utf8(bytes, error.valid_up_to())),
+        },
+    };
 
     // Some old editors end lines with a carriage return alone. Convert those too, or the first comment would
     // extend to the end of the file.
     Ok(if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") })
+}
+
+fn check_utf16(decoded: Result<String, FromUtf16Error>) -> Result<String, String> {
+    match decoded {
+        Ok(text) if !text.contains('\0') => Ok(text),
+        _ => Err("the file begins like UTF-16 but is not valid; save it as UTF-8".to_owned()),
+    }
 }
 
 /// Returns the message for a file whose first invalid byte is at the offset `at`.
