@@ -13,6 +13,7 @@ use tempfile::TempPath;
 
 use super::confirm::confirm;
 use super::export::{editable_document, normalize_key, reject_empty_key};
+use super::read::slash_hint;
 use crate::cli::args::{Edit, TextFormat};
 use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::client::{ClusterClient, GetRequest, PrevExist, PutRequest};
@@ -96,7 +97,9 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFa
             target.edit(EditedDirectory::new(&target, normalize_key(&edit.key)?))
         }
         Err(error) if error.code() == Some(100) => target.edit(EditedValue { target: &target, before: None }),
-        Err(error) => Err(CommandFailure::server(&error)),
+        Err(error) => {
+            Err(slash_hint(context, cluster, key, &error).unwrap_or_else(|| CommandFailure::server(&error)))
+        }
     }
 }
 
@@ -176,12 +179,12 @@ impl From<ApplyError> for SaveError {
         let refused = |reason: &str| Self::Refused(CommandFailure::with_code(reason, exit::SERVER_ERROR));
         match error {
             ApplyError::Conflict(failure) => Self::Conflict(failure),
-            ApplyError::Broken(failure) | ApplyError::Unconfirmed(failure) => Self::Unconfirmed(failure),
+            ApplyError::Unconfirmed(failure) => Self::Unconfirmed(failure),
             ApplyError::TooLarge(failure)
             | ApplyError::ValueTooLarge(failure)
             | ApplyError::NoSpace(failure)
             | ApplyError::Failed(failure) => Self::Refused(failure),
-            ApplyError::NoTransactions | ApplyError::FixedIndex => refused(
+            ApplyError::NoTransactions => refused(
                 "this server has no transactions; save the text with `spinney import --prune --one-by-one`",
             ),
             ApplyError::NotEmpty { key } => refused(&format!(

@@ -18,8 +18,8 @@ const TRANSACTION_BYTES_MAX: usize = 4 << 20;
 /// this size are validated only when they are applied.
 const CHECKED_BYTES_MAX: usize = 10 << 20;
 
-/// Some servers, such as etcd, cannot jump to a higher index, so the import raises their index with dummy
-/// writes. If that would take more writes than this, the import reports an error instead.
+/// etcd cannot jump to a higher index, so the import raises its index with dummy writes.
+/// If that would take more writes than this, the import reports an error instead.
 const RAISING_WRITES_MAX: u64 = 100_000;
 
 /// The warning to print if the server's history of changes could not be cleared after an import. Dummy writes
@@ -89,9 +89,9 @@ pub(crate) fn check(
 
         match backend.check(&steps[..end], options.with_hidden) {
             Ok(()) => {}
-            // The dry run is probably too large for the server. Skip it, because the server also validates
+            // The dry run is too large for the server. Skip it, because the server also validates
             // each transaction when it is applied.
-            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) => return Ok(()),
+            Err(ApplyError::TooLarge(_)) => return Ok(()),
             // A dry run writes nothing, so the message must not say that changes may have been made.
             Err(ApplyError::Unconfirmed(failure)) => {
                 return Err(explain(ApplyError::Failed(failure), 0, steps.len()));
@@ -138,22 +138,15 @@ pub(crate) fn apply(
     let mut rest = steps;
     let mut bytes_max = options.bytes_max();
     let mut index = from;
-    // The index is raised in the last transaction rather than after it. Otherwise, another client could
-    // create an in-order key in between, and its name would get an index that is too low.
-    let mut to_in_transaction = to;
     let mut progress = ProgressBar::new(steps.len());
-    // True if the connection has broken since the last successful transaction. The server may have applied
-    // the changes anyway, so an error of the retry does not prove that nothing was written.
-    let mut is_unconfirmed = false;
 
     while !rest.is_empty() {
         let (batch, after) = rest.split_at(batch_len(rest, bytes_max));
-        let to = if after.is_empty() { to_in_transaction } else { None };
-        let applied = backend.apply(batch, options.with_hidden, to);
-        is_unconfirmed |= matches!(applied, Err(ApplyError::Broken(_)));
-        match applied {
+        // The index is raised in the last transaction rather than after it. Otherwise, another client could
+        // create an in-order key in between, and its name would get an index that is too low.
+        let to = if after.is_empty() { to } else { None };
+        match backend.apply(batch, options.with_hidden, to) {
             Ok(last) => {
-                is_unconfirmed = false;
                 rest = after;
                 index = last;
                 let done = steps.len() - rest.len();
@@ -168,21 +161,10 @@ pub(crate) fn apply(
                     ));
                 }
             }
-            // Retry the batch without raising the index. The index is raised separately after the loop.
-            Err(ApplyError::FixedIndex) => to_in_transaction = None,
-            // The batch may be too large for this server, so retry with half its size.
-            Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) if batch.len() > 1 => {
+            // The server has refused the size of the batch, so retry with half of it. A broken connection is no
+            // reason to split a batch, because it has many other causes, and the batch may have been applied.
+            Err(ApplyError::TooLarge(_)) if batch.len() > 1 => {
                 bytes_max = batch.iter().map(ImportStep::size).sum::<usize>() / 2;
-            }
-            Err(
-                ApplyError::TooLarge(failure)
-                | ApplyError::Broken(failure)
-                | ApplyError::Conflict(failure)
-                | ApplyError::NoSpace(failure)
-                | ApplyError::Failed(failure),
-            ) if is_unconfirmed => {
-                drop(progress);
-                return Err(explain(ApplyError::Unconfirmed(failure), steps.len() - rest.len(), steps.len()));
             }
             Err(error) => {
                 drop(progress);
@@ -210,14 +192,12 @@ pub(crate) fn apply(
 /// server cannot skip indexes.
 fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, CommandFailure> {
     match backend.apply(&[], false, Some(to)) {
-        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
-            backend.write_until(to)
-        }
-        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) => Err(CommandFailure::with_code(
+        Err(ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => backend.write_until(to),
+        Err(ApplyError::NoTransactions) => Err(CommandFailure::with_code(
             format_args!(
                 "the keys were imported, but the index is {from}, lower than {to} in the source, and this server cannot skip \
                  indexes: watchers with an index from the source wait without an error until they read their keys again, and \
-                 new keys of in-order queues sort before the old ones; upgrade all members and run the same command again"
+                 new keys of in-order queues sort before the old ones"
             ),
             exit::SERVER_ERROR,
         )),
@@ -264,7 +244,6 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
     let (text, code) = match error {
         ApplyError::TooLarge(failure)
         | ApplyError::ValueTooLarge(failure)
-        | ApplyError::Broken(failure)
         | ApplyError::Unconfirmed(failure)
         | ApplyError::NoSpace(failure)
         | ApplyError::Failed(failure) => (failure.text().to_owned(), failure.code()),
@@ -272,7 +251,7 @@ fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
             let hint = "Another client has changed the key meanwhile; run the same command again.";
             (format!("{}\n{hint}", failure.text().trim_end()), failure.code())
         }
-        ApplyError::NoTransactions | ApplyError::FixedIndex => {
+        ApplyError::NoTransactions => {
             let text = "this server has no transactions; use --one-by-one to apply the changes separately";
             (text.to_owned(), exit::SERVER_ERROR)
         }

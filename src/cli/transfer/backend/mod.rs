@@ -52,9 +52,6 @@ pub(crate) enum ApplyError {
     TooLarge(CommandFailure),
     /// The store has refused one of the values because of its size.
     ValueTooLarge(CommandFailure),
-    /// The connection broke. Either the request was too large and the server closed the connection before
-    /// reading all of it, or the server crashed, possibly after applying the changes.
-    Broken(CommandFailure),
     /// Another client has changed or created one of the keys.
     Conflict(CommandFailure),
     /// The server does not support transactions in the v2 API. This is the case for etcd.
@@ -62,8 +59,6 @@ pub(crate) enum ApplyError {
     /// The directory `key` could not be removed, because it contains keys that the import did not see: hidden
     /// keys, or keys that another client has just written.
     NotEmpty { key: String },
-    /// The server, or another member of its cluster, does not support jumping to a higher index.
-    FixedIndex,
     /// The server has sent no response. It may have made the changes, or may still make them.
     Unconfirmed(CommandFailure),
     /// The disk or the tree of the store is full.

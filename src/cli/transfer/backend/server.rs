@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::base::node::meaning::Role;
 use crate::cli::client::{
-    ClientError, ClusterClient, ConnectionFault, ErrorBody, GetRequest, KeysResponse, NodeRole, PrevExist,
-    PutRequest, RemoveRequest, Request, Response,
+    ClientError, ClusterClient, ErrorBody, GetRequest, KeysResponse, NodeRole, PrevExist, PutRequest,
+    RemoveRequest, Request, Response,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
@@ -348,8 +348,6 @@ fn transact(
     let response = body.send(context, cluster).map_err(|error| classify_error(&error, steps))?;
     match (response.status, serde_json::from_slice(&response.body)) {
         (200, _) => Ok(response.index.unwrap_or_default()),
-        // Another member of the cluster is too old to raise its index.
-        (409, Ok(ErrorBody { code: 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
         (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
@@ -382,9 +380,6 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
         // Code 108 is etcd's "Directory not empty".
         ClientError::Refused(refusal) if refusal.code == 108 => {
             ApplyError::NotEmpty { key: refusal.cause.clone() }
-        }
-        ClientError::Connection { fault: ConnectionFault::Broken, .. } => {
-            ApplyError::Broken(CommandFailure::server(error))
         }
         _ if error.is_unconfirmed() => ApplyError::Unconfirmed(timeout_hint(error)),
         ClientError::Refused(refusal)
