@@ -44,9 +44,15 @@ async fn greet(State(app): State<Live<App>>, Path(client): Path<String>) -> Stri
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let store = Store::in_memory(); // Or Store::open(directory).
-    let first = App { greeting: "Welcome".to_owned(), limits: BTreeMap::new(), token: None };
-    let app =
-        store.settings("/app").first_values(first).check(check).environment("APP").guard().start().await?;
+    let defaults = App { greeting: "Welcome".to_owned(), limits: BTreeMap::new(), token: None };
+    let app = store
+        .settings::<App>("/app")
+        .defaults(defaults)
+        .check(check)
+        .environment("APP")
+        .guard()
+        .start()
+        .await?;
 
     if let Some(address) = std::env::args().nth(1) {
         // Serve the application's own route and the store's HTTP API on the same port.

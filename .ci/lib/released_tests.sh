@@ -30,6 +30,8 @@ accepted_failures=(
     settings::live::updates::updates_wait_no_longer_than_their_timeout
     on_mirror::settings::reports_cause_few_writes_and_leave_no_summary_behind
     whole_library::nothing_hangs_and_no_result_is_wrong::quick
+    # `first_values` is removed.
+    settings::layers::defaults::first_values_are_written_despite_defaults
 )
 
 # A test that takes longer counts as hung.
@@ -82,6 +84,12 @@ apply_upgrade_steps() {
     local tests=$1 tree=spinney::internals::tree
     sed -i 's/\.keep_open()//' "$tests"/api/settings/layers/{enums,given_variables,subscriptions}.rs
     sed -i -E '/update\./s/Error::Busy/Error::Contended/' "$tests"/api/tables/calls.rs
+
+    # `defaults` replaces `first_values`. Three modules test only that call, and other tests use the helpers of one of them.
+    truncate -s 0 "$tests"/api/settings/{layers/first_values,releases}.rs
+    sed -i '/^#\[test\]/,$d' "$tests/api/settings/first_values.rs"
+    sed -i 's/\.first_values(/.defaults(/' "$tests"/api/{settings/first_values,settings/layers/defaults,tracing}.rs
+    sed -i '/\.defaults(App/s/\.settings(/.settings::<App>(/; /first values/d' "$tests/api/tracing.rs"
 
     # The models build commands of the log, which are no public API. These commands state nothing, as in a log of 0.11.
     sed -i -E "/^fn /!s/\b(PutCommand|CreateInOrder) \{/& facts: $tree::Facts::UNRECORDED,/

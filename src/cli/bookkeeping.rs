@@ -4,7 +4,7 @@
 use crate::state::tree::v3::ESCAPE;
 use crate::typed::write::BINDING_NAME;
 
-/// The key in which settings record the fields that have had their first values.
+/// The key in which settings of version 0.11 and earlier have recorded the fields that had their first values.
 pub(super) const FIELD_RECORD_NAME: &str = "_first_values";
 
 /// The key in which a periodic job records its last period.

@@ -129,7 +129,7 @@ impl Transaction<'_> {
 }
 
 /// If `path` is `Some`, returns [`Error::Refused`] for that path below `dir`. Otherwise returns `Ok`.
-pub(crate) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
+fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
     let Some(path) = path else { return Ok(()) };
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }

@@ -133,18 +133,16 @@ fn a_new_store_is_reported_with_its_directory() {
 }
 
 #[test]
-fn first_values_and_each_edit_of_settings_are_reported_without_values() {
+fn each_edit_of_settings_is_reported_without_values() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct App {
         workers: u32,
     }
     let Some(events) = subscribe_alone() else { return };
     let store = Store::in_memory();
-    let start = || store.settings("/app").first_values(App { workers: 1234 }).start().wait().unwrap();
+    let start = || store.settings::<App>("/app").defaults(App { workers: 1234 }).start().wait().unwrap();
     drop(start());
     let app = start();
-    let written = r#"INFO message=first values were written directory="/app" fields="/workers""#;
-    assert_eq!(events.with("first values"), [written]);
     assert_eq!(events.with("settings were applied").len(), 2);
 
     store.set("/app/workers", "many").unwrap();

@@ -252,7 +252,7 @@ fn an_update_at_a_member_that_is_behind_is_not_lost() {
 }
 
 #[test]
-fn without_a_quorum_only_the_first_start_waits_and_new_fields_have_their_first_values() {
+fn without_a_quorum_only_the_first_start_waits_and_new_fields_have_their_defaults() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct App {
         workers: u32,
@@ -266,12 +266,9 @@ fn without_a_quorum_only_the_first_start_waits_and_new_fields_have_their_first_v
     cluster.kill(2);
     wait_until("the leader is gone", || store.cluster().unwrap().leader().is_none());
 
-    let start = || store.settings("/app").first_values(App { workers: 4, retries: 3 }).start();
+    let start = || store.settings::<App>("/app").defaults(App { workers: 4, retries: 3 }).start();
     let first = start().wait().unwrap();
     assert_eq!((first.load().workers, first.load().retries), (8, 3));
     let second = std::pin::pin!(start().into_future()).poll(&mut Context::from_waker(Waker::noop()));
     assert!(matches!(second, Poll::Ready(Ok(_))), "the second start waits");
-
-    cluster.restart(1, false).unwrap();
-    wait_until("the first value is stored", || store.get("/app/retries").is_ok());
 }

@@ -150,8 +150,8 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     let member = open(&format!("{}request_timeout=50ms", urls[2]));
     assert!(member.get("/kept").is_ok());
 
-    // The member cannot write a first value, but uses it all the same.
-    assert_eq!(*member.settings("/retries").first_values(3).start().wait().unwrap().load(), 3);
+    // Its settings start, although it cannot write their record.
+    assert_eq!(*member.settings::<u32>("/retries").defaults(3).start().wait().unwrap().load(), 3);
     member.close();
 
     for (n, store) in all_at_once(&urls, |url| open(url)).iter().enumerate() {

@@ -24,22 +24,6 @@ pub struct FallbackRequest {
     pub cached: Vec<SettingsProgress>,
 }
 
-impl FallbackRequest {
-    /// Marks a usage query in the protocol. The floor of any plan shows a use, so members of earlier versions need
-    /// not recognize this reason.
-    const USAGE_QUERY_REASON: &str = "was this directory used?";
-
-    /// Asks whether any process has used `directory` without first values. `index` is the store's index.
-    pub(crate) fn usage_query(directory: &Key, index: Index) -> Self {
-        let problem = Problem { key: directory.clone(), index, reason: Self::USAGE_QUERY_REASON.to_owned() };
-        Self { directory: directory.clone(), problem, cached: Vec::new() }
-    }
-
-    pub(crate) fn is_usage_query(&self) -> bool {
-        self.problem.reason == Self::USAGE_QUERY_REASON
-    }
-}
-
 /// Which state of a settings directory a process is using, and why it is not using a newer one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsProgress {

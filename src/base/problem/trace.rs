@@ -31,5 +31,5 @@ pub(super) fn end(problem: &HealthProblem) {
 
 /// Settings report their problems under a target of their own.
 fn has_own_events(problem: &HealthProblem) -> bool {
-    matches!(problem.kind, ProblemKind::SettingsRefused | ProblemKind::SettingsHidden)
+    problem.kind == ProblemKind::SettingsRefused
 }

@@ -3,28 +3,11 @@
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_problem::Problem;
-use crate::settings::reader::first_values::WHOLE_VALUE_PATH;
 use crate::settings::reports::keys::KeyReport;
 
 /// Logs that the values which `directory` had at `index` are active now.
 pub(super) fn applied(directory: &Key, index: Index) {
     tracing::info!(target: "spinney::settings", directory = directory.as_str(), index = index.get(), "settings were applied");
-}
-
-/// Logs that this process has written first values for the fields at these `paths`.
-pub(super) fn first_values(directory: &Key, paths: &[String]) {
-    let fields: Vec<_> = paths.iter().map(String::as_str).filter(|path| *path != WHOLE_VALUE_PATH).collect();
-    tracing::info!(
-        target: "spinney::settings",
-        directory = directory.as_str(),
-        fields = fields.join(", "),
-        "first values were written"
-    );
-}
-
-/// Logs a warning that the stored first value at `key` hides another value.
-pub(super) fn hiding_first_value(key: &Key) {
-    tracing::warn!(target: "spinney::settings", key = key.as_str(), "a stored first value hides a file or a variable");
 }
 
 /// Logs a warning that an edit was refused.

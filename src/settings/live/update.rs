@@ -156,43 +156,29 @@ impl SharedSettings {
     ) -> Result<Option<Transaction<'a>>, Error> {
         let dir = &self.dir;
         let reader = &self.reader;
-        // The first values that are due are written with the edit, or else the edit could not remove one of
-        // them.
-        let in_store = self.node(view.root());
-        let due = reader
-            .plan_first_values(&in_store)
-            .filter(|plan| !plan.added.is_empty() && plan.rename.is_none());
-        let node = due.as_ref().map_or(in_store.clone(), |plan| plan.content.to_node(dir));
-
-        let Some((mut planned, bindings)) =
-            self.planned_content(&node, editor).map_err(|error| match error {
-                Error::Refused { key, reason } => {
-                    Error::Refused { key: without_secret_names(reader, &self.current.info(), key), reason }
-                }
-                error => error,
-            })?
+        let node = self.node(view.root());
+        let Some((planned, bindings)) = self.planned_content(&node, editor).map_err(|error| match error {
+            Error::Refused { key, reason } => {
+                Error::Refused { key: without_secret_names(reader, &self.current.info(), key), reason }
+            }
+            error => error,
+        })?
         else {
             return Ok(None);
         };
-        if let Some(plan) = &due {
-            planned = reader.without_unedited_first_values(plan, planned, &in_store);
-        }
 
         let changes = DirectoryDiff::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
-        if changes.is_empty() && due.is_none() {
+        if changes.is_empty() {
             return Ok(None);
         }
         let mut transaction = changes.add_to(store.txn(), dir, view);
-        for (path, binding) in bindings.changes(&in_store) {
+        for (path, binding) in bindings.changes(&node) {
             if planned.at(path).is_some_and(|content| content.children().is_some()) {
                 transaction = binding::write(transaction, &content::below(dir, path)?, binding);
             }
         }
-        match due {
-            Some(plan) => plan.add_record_to(transaction, &in_store).map(Some),
-            None => Ok(Some(transaction)),
-        }
+        Ok(Some(transaction))
     }
 
     /// Runs the edit on the directory `node`. Returns the content and the bindings that give the edited value, or `None` if
@@ -213,8 +199,7 @@ impl SharedSettings {
         let Deserialized { mut value, unknown, .. } = match first_read {
             Ok(read) => read,
             Err(refusal) => {
-                let repaired =
-                    BadKeys::find(&self.reader, node, self.current.info().merged.stored()).repaired;
+                let repaired = BadKeys::find(&self.reader, node, &self.current.info().node).repaired;
                 current = self.reader.merge(&repaired.ok_or_else(|| refused(refusal))?);
                 current.read().map_err(refused)?
             }

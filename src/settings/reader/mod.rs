@@ -2,11 +2,9 @@
 //! checks.
 //!
 //! - [`value`] holds the result, with what was learned while it was read.
-//! - [`first_values`] decides which fields get their first values.
 //! - [`bad_keys`] lists all the keys that the type cannot read.
 
 pub(super) mod bad_keys;
-pub(super) mod first_values;
 pub(super) mod value;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,12 +27,10 @@ use crate::base::node::Node;
 use crate::engine::KeyRefusal;
 use crate::typed::convert::content::Content;
 use crate::typed::convert::de::Deserialized;
-use first_values::FirstValues;
 use value::{CheckedValue, ValueInfo, ValueSlot, ValueVersion};
 
 /// Turns the content of a settings directory into a validated value of the application's type.
 pub(crate) struct SettingsReader {
-    type_name: &'static str,
     pub(crate) settings_type: SettingsType,
     pub(crate) new_slot: fn(CheckedValue) -> Arc<dyn ValueSlot>,
     pub(crate) checks: Vec<Arc<Check>>,
@@ -42,9 +38,6 @@ pub(crate) struct SettingsReader {
     stack: Mutex<Stack>,
     #[cfg(feature = "settings-file")]
     pub(crate) files: Files,
-    /// Whether the application reads files or environment defaults, even if this process has none.
-    pub(crate) has_files_or_default_variables: bool,
-    pub(crate) first_values: Option<Arc<FirstValues>>,
     pub(crate) misspelt_variables: Vec<MisspeltVariable>,
     /// Describes the state that was accepted last.
     prior: Mutex<PriorState>,
@@ -57,25 +50,15 @@ impl SettingsReader {
     /// Returns a reader for the type `T`, without checks, and with the store as its only layer.
     pub(crate) fn new<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
         Self {
-            type_name: std::any::type_name::<T>(),
             settings_type: SettingsType::of::<T>(),
             new_slot: value::new_slot::<T>,
             checks: Vec::new(),
             stack: Mutex::default(),
             #[cfg(feature = "settings-file")]
             files: Files::default(),
-            has_files_or_default_variables: false,
-            first_values: None,
             misspelt_variables: Vec::new(),
             prior: Mutex::default(),
         }
-    }
-
-    /// Returns the name of the type, as the field record of first values contains it.
-    ///
-    /// Versions of the library compare these names, so `Secret` keeps the path that it had up to version 0.8.
-    pub(crate) fn recorded_type_name(&self) -> String {
-        self.type_name.replace("spinney::typed::secret::", "spinney::settings::secret::")
     }
 
     pub(crate) fn stack(&self) -> Stack {
@@ -127,33 +110,19 @@ impl SettingsReader {
             checks: self.checks.clone(),
             #[cfg(feature = "settings-file")]
             files: Files::default(),
-            first_values: self.first_values.clone(),
             misspelt_variables: Vec::new(),
             prior: Mutex::new(self.prior.lock().clone()),
             ..*self
         }
     }
 
-    /// Merges the directory `node` with the other layers. No first values are added.
+    /// Merges the directory `node` with the other layers.
     pub(crate) fn merge(&self, node: &Node) -> MergedLayers {
         let prior = self.prior.lock().clone();
         MergedLayers::new(self.settings_type, self.stack(), node, &prior)
     }
 
-    /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first
-    /// values that are due.
-    pub(crate) fn read_stored(&self, stored: Node, index: Index) -> Result<CheckedValue, Problem> {
-        let completed = self.with_first_values(&stored).map_err(|KeyRefusal { key, reason }| Problem {
-            key,
-            index,
-            reason,
-        })?;
-        let mut checked = self.read_and_check(completed, index)?;
-        checked.info.node = stored;
-        Ok(checked)
-    }
-
-    /// Deserializes and validates the directory `node`, to which no first values are added.
+    /// Deserializes and validates the directory `node`, which the store had at `index`.
     pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue, Problem> {
         let merged = self.merge(&node);
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };

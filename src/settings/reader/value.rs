@@ -36,7 +36,7 @@ pub(crate) struct ValueInfo {
     pub(crate) version: ValueVersion,
     /// The directory in the store that the value was read from.
     pub(crate) node: Node,
-    /// `node`, merged with the first values that were due and with all other layers.
+    /// `node`, merged with all other layers.
     pub(crate) merged: MergedLayers,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,

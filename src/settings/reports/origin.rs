@@ -11,7 +11,7 @@ pub(crate) enum ReportedOrigin {
     Default,
     File,
     EnvironmentDefault,
-    /// A first value that is not stored.
+    /// A value of `first_values` that was not stored. Only version 0.11 and earlier report it.
     FirstValue,
     Store,
     Environment,

@@ -5,12 +5,11 @@ use crate::base::model::codec;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
-use crate::settings::reader::SettingsReader;
+use crate::settings::Problem;
 use crate::settings::reports::fleet::history::DirectoryHistory;
 use crate::settings::reports::fleet::{ReplicaGroup, copies, high_water_mark};
 use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::summary::{MirrorCounts, MirrorNames};
-use crate::settings::{Problem, Secret};
 use crate::store::Store;
 
 fn dir() -> Key {
@@ -106,10 +105,28 @@ fn a_directory_gets_a_mark_if_its_only_known_edit_is_a_later_deletion() {
     assert_eq!(high_water_mark::read(&store.view(), &dir()), Some(applied));
 }
 
+#[cfg(feature = "http")]
 #[test]
-fn the_recorded_name_of_a_secret_is_that_of_earlier_versions() {
-    let reader = SettingsReader::new::<Secret<u32>>();
-    assert_eq!(reader.recorded_type_name(), "spinney::settings::secret::Secret<u32>");
+fn a_replica_of_0_11_with_first_values_finds_its_record_and_counts_as_no_use() {
+    use crate::base::model::settings_fallback::{FallbackRequest, SavedState};
+    use crate::settings::reports::keys::KeyReport;
+    use crate::settings::reports::record::{self, SettingsRecord};
+
+    let store = Store::in_memory();
+    let index = store.set("/a/_first_values", "format 1\n").unwrap().index();
+    let record = SettingsRecord::new(&store.get("/a").unwrap(), &Default::default(), index, None, false);
+    let origins = [(Key::parse("/a/tls").unwrap(), ReportedOrigin::FirstValue)].into();
+    let keys = KeyReport { origins, ..KeyReport::default() }.encode();
+    record.submit(&store, &dir(), "/_spinney/settings/%2Fa/1", &keys).wait().unwrap();
+
+    let saved = record::load_saved(&store, &dir(), &SavedState { index, record: Some("1".to_owned()) });
+    assert_eq!(saved.unwrap().child("_first_values").unwrap().text(), Some("format 1\n"));
+
+    for (reason, floor) in [("was this directory used?", Index::default()), ("a typo", index)] {
+        let problem = Problem { key: dir(), index: store.index(), reason: reason.to_owned() };
+        let request = FallbackRequest { directory: dir(), problem, cached: Vec::new() };
+        assert_eq!(crate::settings::plan_for_mirror(&store, &request).floor, Some(floor), "{reason}");
+    }
 }
 
 #[test]

@@ -62,11 +62,6 @@ impl ReadError {
         error
     }
 
-    /// Whether the cause is that a required key does not exist.
-    pub(crate) fn is_missing_key(&self) -> bool {
-        matches!(self.clue, Some(ErrorClue::MissingField(_) | ErrorClue::MissingValue))
-    }
-
     /// Returns the reason for a value of the wrong type. The message omits the value, because it may be a
     /// secret.
     fn mismatch(found: Unexpected<'_>, expected: &dyn Expected) -> String {

@@ -1,7 +1,6 @@
 //! Serializes a Rust value into files and directories. This is the reverse of [`de`](super::de).
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 use std::fmt::Display;
 use std::time::Duration;
@@ -16,9 +15,6 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::typed::secret;
 use crate::typed::secret::REDACTED;
-
-/// Precedes the name of each field in [`ContentSerializer::MarkingFields`]. No encoded name begins with it.
-const FIELD_MARK: char = '_';
 
 /// The error for a Rust value that cannot be represented as files and directories.
 #[derive(Debug)]
@@ -51,25 +47,6 @@ pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> WriteResul
 #[cfg(feature = "settings-file")]
 pub(crate) fn content_of_file<T: Serialize>(value: &T) -> WriteResult {
     secret::exposed(|| ContentSerializer::File.part(value))
-}
-
-/// Returns the paths of the fields of all structs in `value`, except within lists. Map entries and enum
-/// variants do not count as fields, but can contain fields.
-pub(crate) fn field_paths<T: Serialize>(value: &T) -> WriteResult<BTreeSet<String>> {
-    let marked = secret::exposed(|| ContentSerializer::MarkingFields.part(value))?;
-    let mut paths = BTreeSet::new();
-    let mut open = vec![(String::new(), &marked)];
-    while let Some((path, content)) = open.pop() {
-        for (name, child) in content.as_directory().into_iter().flatten() {
-            let field = name.strip_prefix(FIELD_MARK);
-            let path = format!("{path}/{}", field.unwrap_or(name));
-            if field.is_some() {
-                paths.insert(path.clone());
-            }
-            open.push((path, child));
-        }
-    }
-    Ok(paths)
 }
 
 /// Marks the secrets in `content` by comparing it with `redacted`, the same value serialized with its secrets
@@ -148,8 +125,6 @@ enum ContentSerializer {
     Untyped,
     /// For a parsed file, in which a unit is [`Content::Null`].
     File,
-    /// Like `Typed`, but puts [`FIELD_MARK`] before the names of fields, and includes the skipped ones.
-    MarkingFields,
 }
 
 impl ContentSerializer {
@@ -182,7 +157,6 @@ impl ContentSerializer {
             serializer: self,
             variant,
             name,
-            marks_fields: self == Self::MarkingFields,
             entries: Children::new(),
             fields: Vec::new(),
             key: String::new(),
@@ -272,7 +246,7 @@ impl Serializer for ContentSerializer {
         match self {
             Self::Untyped => self.serialize_none(),
             Self::File => Ok(Content::Null),
-            Self::Typed | Self::MarkingFields => self.text(LeafKind::Unit, ""),
+            Self::Typed => self.text(LeafKind::Unit, ""),
         }
     }
 
@@ -320,11 +294,8 @@ impl Serializer for ContentSerializer {
         self.items(Some(variant))
     }
 
-    fn serialize_map(self, length: Option<usize>) -> WriteResult<MapSerializer> {
-        // serde writes a struct with `flatten` as a map of unknown length.
-        let mut map = self.fields(None, "")?;
-        map.marks_fields &= length.is_none();
-        Ok(map)
+    fn serialize_map(self, _: Option<usize>) -> WriteResult<MapSerializer> {
+        self.fields(None, "")
     }
 
     fn serialize_struct(self, name: &'static str, _: usize) -> WriteResult<MapSerializer> {
@@ -375,7 +346,6 @@ struct MapSerializer {
     variant: Option<&'static str>,
     /// The name of the struct. It is empty for a map or an enum variant.
     name: &'static str,
-    marks_fields: bool,
     entries: Children,
     /// The field names of a struct that may be `std::time::Duration`, in declaration order.
     fields: Vec<&'static str>,
@@ -388,9 +358,6 @@ impl MapSerializer {
         let encoded = names::encode(&name);
         if encoded != name {
             name = encoded.into_owned().into();
-        }
-        if self.marks_fields {
-            name.to_mut().insert(0, FIELD_MARK);
         }
         let variant = self.variant;
         let located = |error: WriteError, name: &str| below_variant(variant, error.below(name));
@@ -468,10 +435,6 @@ macro_rules! fields {
                     self.fields.push(name);
                 }
                 self.add(name.into(), value)
-            }
-
-            fn skip_field(&mut self, name: &'static str) -> Result<(), WriteError> {
-                if self.marks_fields { self.add(name.into(), &None::<()>) } else { Ok(()) }
             }
 
             fn end(self) -> WriteResult {

@@ -9,7 +9,6 @@ mod file_reloading;
 mod file_writers;
 #[cfg(feature = "settings-file")]
 mod files;
-mod first_values;
 mod flattened_options;
 mod guards;
 mod history;
@@ -24,7 +23,6 @@ mod live;
 mod optional_file;
 mod owners;
 mod problems;
-mod releases;
 mod round_trip;
 mod sets;
 mod tenants;

@@ -6,7 +6,6 @@ mod calls;
 mod edits;
 mod failover;
 mod failures;
-mod first_values;
 mod golden;
 mod lineage;
 mod model;

@@ -42,7 +42,6 @@ pub(crate) const CASES: &[Case] = &[
     Case::linear("drop N deleted tenants", 40, drop_deleted_tenants),
     Case::linear("exit with N tenants that have only defaults", 30, exit_with_tenants),
     Case::linear("start with N routes as defaults", 200, start_with_defaults),
-    Case::linear("start with N routes as first values", 200, start_with_first_values),
     Case::linear("N typed writes in one transaction", 100, write_in_one_transaction),
     Case::linear("add to a HashSet of N", 200, add_to_set),
     Case::linear("add to a Vec of N", 200, add_to_list),
@@ -78,10 +77,6 @@ fn exit_with_tenants(store: &Store, count: usize) -> Result<Duration> {
 fn start_with_defaults(store: &Store, count: usize) -> Result<Duration> {
     fill(store, "/app/routes/*/port", count)?;
     time(|| store.settings::<App>("/app").defaults(App::with_routes(count)).start().wait())
-}
-
-fn start_with_first_values(store: &Store, count: usize) -> Result<Duration> {
-    time(|| store.settings("/app").first_values(App::with_routes(count)).start().wait())
 }
 
 fn write_in_one_transaction(store: &Store, count: usize) -> Result<Duration> {

@@ -2,22 +2,41 @@
 //! the current state. The [parent module](super) defines *state* and *floor*.
 
 use super::plan::{ReplicaKind, plan};
-use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
 use crate::settings::reports::fleet::history::{DirectoryHistory, file_at, files};
 use crate::settings::reports::fleet::{Fleet, high_water_mark};
-use crate::settings::reports::keys::KeyReport;
-use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::record;
 use crate::settings::reports::summary::MirrorSummary;
 use crate::state::tree::is_permanent;
 use crate::store::Store;
+#[cfg(feature = "http")]
+use {
+    crate::base::model::ids::Index, crate::settings::reports::keys::KeyReport,
+    crate::settings::reports::origin::ReportedOrigin,
+};
 
 /// Handles a mirror's request for a fallback plan.
 #[cfg(feature = "http")]
 pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackRequest) -> FallbackPlan {
+    // With this reason, a mirror of 0.11 asks whether the directory was used without `first_values`. It would take
+    // the real floor for a yes, and withhold the first values with which other mirrors run.
+    if request.problem.reason == "was this directory used?" && uses_first_values(store, &request.directory) {
+        return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
+    }
     read_plan(store, request, ReplicaKind::Mirror, None)
+}
+
+/// Whether a replica of 0.11 has reported that it reads a first value of `dir` from memory.
+#[cfg(feature = "http")]
+fn uses_first_values(store: &Store, dir: &Key) -> bool {
+    let has_one = |bytes: &[u8]| {
+        KeyReport::decode_all(bytes)
+            .any(|report| report.origins.values().any(|origin| *origin == ReportedOrigin::FirstValue))
+    };
+    let summaries = MirrorSummary::read_all(store, dir);
+    summaries.iter().flat_map(|(_, summary)| &summary.keys).any(|(_, bytes)| has_one(bytes))
+        || record::read_all(store, dir).iter().any(|stored| has_one(stored.record.keys()))
 }
 
 /// Plans a fallback from the reports in the store. A starting member passes the key of its settings record as
@@ -28,10 +47,6 @@ pub(super) fn read_plan(
     kind: ReplicaKind,
     own_record: Option<&str>,
 ) -> FallbackPlan {
-    if request.is_usage_query() && uses_first_values(store, &request.directory) {
-        return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
-    }
-
     // Mirrors' reports wait in this member's memory before they are written to the store. Check the memory
     // first and the store second. In the opposite order, a report written between the two steps would be
     // missed by both.
@@ -60,17 +75,6 @@ pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
     let applied_by_anyone = high_water_mark::read(&store.view(), dir);
     let applied_here = record::read_all(store, dir).iter().map(|stored| stored.record.index).max();
     applied_by_anyone <= applied_here
-}
-
-/// Whether a replica has reported that it reads a first value of `dir` from memory.
-fn uses_first_values(store: &Store, dir: &Key) -> bool {
-    let has_one = |bytes: &[u8]| {
-        KeyReport::decode_all(bytes)
-            .any(|report| report.origins.values().any(|origin| *origin == ReportedOrigin::FirstValue))
-    };
-    let summaries = MirrorSummary::read_all(store, dir);
-    summaries.iter().flat_map(|(_, summary)| &summary.keys).any(|(_, bytes)| has_one(bytes))
-        || record::read_all(store, dir).iter().any(|stored| has_one(stored.record.keys()))
 }
 
 /// Plans a fallback from the reports in `fleet`. Reads the directory's history back to the oldest state that

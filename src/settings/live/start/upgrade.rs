@@ -244,6 +244,5 @@ fn needs_inheritance(
 fn merge(reader: &SettingsReader, state: &Node, inheritances: Inheritances) -> MergedLayers {
     let mut stack = reader.stack();
     stack.rules.inheritances = inheritances;
-    let reader = reader.with_stack(stack);
-    reader.merge(reader.with_first_values(state).as_ref().unwrap_or(state))
+    reader.with_stack(stack).merge(state)
 }

@@ -24,20 +24,13 @@
 //!    state, and loses no other edit.
 //! 8. A guard never lets a good key become bad. It accepts every repair, and a return to its active state.
 //! 9. A guard never lets an item from the settings file slip into a list in the store.
-//! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with
-//!     other writers. An upgrade of Spinney adds no optional key.
-//! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run
-//!     predicts the outcome.
-//! 12. Every active value comes from the store or from the first values, unless its key was deleted. This
-//!     also holds after a revert, and for a replica that cannot write.
-//! 13. No start falls back across a creation of the directory, unless a running replica uses that state, or
+//! 10. No start falls back across a creation of the directory, unless a running replica uses that state, or
 //!     the directory is gone again and the edit log has dropped its deletion.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
 mod applications;
 mod edits;
-mod first_values;
 mod starts;
 mod world;
 
@@ -63,13 +56,6 @@ const COVERAGE_POINTS: &[&str] = &[
     "a guard refuses a typo while another key is bad",
     "a guard accepts one step of a repair",
     "an edit is reverted",
-    "an upgrade finds an optional key absent",
-    "another writer overtakes a first value",
-    "a start finds a required key deleted",
-    "a field may have been renamed",
-    "a field is added beside the key of a former one",
-    "a first value cannot be written",
-    "a directory is recreated",
     "a start fails rather than take a deleted directory",
 ];
 
@@ -84,7 +70,6 @@ fn run_seed(seed: u64, uses_ttl_key: bool, applications: &Applications) -> BTree
     let mut world = World::new(seed, uses_ttl_key, applications);
     let result = catch_unwind(AssertUnwindSafe(|| {
         run(&mut world);
-        first_values::run(&mut world);
         run_outage(&mut world);
     }));
     assert!(result.is_ok(), "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1", world.trace.join("\n"));

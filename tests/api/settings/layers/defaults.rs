@@ -1,7 +1,7 @@
 //! `SettingsBuilder::defaults`.
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use spinney::settings::{Origin, Secret};
 
 use super::{App, Net, assert_contains, with_defaults};
@@ -105,8 +105,29 @@ fn no_default_item_fills_a_gap_in_a_stored_list() {
 }
 
 #[test]
-fn first_values_are_written_despite_defaults() {
+fn first_values_that_0_11_has_stored_are_ordinary_keys() {
+    const RECORD: &str = "/app/_first_values";
+    let record = "format 1\nset current 0 /\nset current 0 /banner\nset current 0 /workers\n";
     let store = any_store();
-    with_defaults(&store).first_values(App { workers: 7, ..App::default() }).start().wait().unwrap();
-    assert_eq!(store.get_as("/app/workers").unwrap(), Some(7));
+    store.txn().set("/app/workers", 7).set(RECORD, record).commit().unwrap();
+
+    // An operator has deleted `banner`, so the record lists it, but the default applies.
+    let app = with_defaults(&store).guard().start().wait().unwrap();
+    assert_eq!(*app.load(), App { workers: 7, ..App::default() });
+    assert!(matches!(app.origin("workers"), Origin::Store(_)));
+    let all = store.settings::<Value>("/app").start().wait().unwrap();
+    assert_eq!(*all.load(), json!({"workers": 7}));
+
+    // A replica of 0.11 adds a field, and needs its record to outlast the updates of the others.
+    let record =
+        "format 1\nset current 0 /\nset current 0 /banner\nset current 0 /limits\nset current 0 /workers\n";
+    store.txn().set("/app/limits/free", 5).set(RECORD, record).commit().unwrap();
+    app.update(|app| app.workers = 8).wait().unwrap();
+    assert_eq!(*app.load(), App { workers: 8, limits: [("free".into(), 5)].into(), ..App::default() });
+    assert_eq!(store.get(RECORD).unwrap().text(), Some(record));
+    assert!(app.unknown().is_empty() && app.problem().is_none());
+    assert_eq!(store.status().warnings, [""; 0]);
+
+    app.applied(store.delete("/app/workers").unwrap().index()).wait().unwrap();
+    assert_eq!(app.load().workers, App::default().workers);
 }

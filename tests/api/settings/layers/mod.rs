@@ -5,8 +5,6 @@ mod defaults;
 mod enums;
 #[cfg(feature = "settings-file")]
 mod files;
-#[cfg(feature = "settings-file")]
-mod first_values;
 mod given_variables;
 #[cfg(feature = "settings-file")]
 mod kept_types;

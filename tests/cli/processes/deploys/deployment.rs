@@ -29,7 +29,7 @@ pub(super) struct Deployment {
     /// The servers that mirrors connect to. `None` if the replicas are members.
     servers: Option<Cluster>,
     request_timeout: Duration,
-    /// The first values of the replicas that start from now on. Each takes the fields that its type has.
+    /// The first values of the earlier replicas that start from now on. Each takes the fields that its type has.
     pub(super) first_values: Option<Value>,
     /// Number of names that [`Deployment::new_database`] has returned.
     databases: u32,
@@ -117,7 +117,7 @@ impl Deployment {
             role: self.roles[number].clone(),
             schema,
             has_guard: self.has_mirrors() || number == GUARDED_MEMBER,
-            first_values: self.first_values.clone(),
+            first_values: if release == Release::Earlier { self.first_values.clone() } else { None },
             request_timeout: self.request_timeout,
         };
         Replica::spawn(release, &options)

@@ -137,7 +137,7 @@ fn start_from_caches(written_by: Release) {
 
 #[test]
 #[ignore = "long"]
-fn first_values_are_written_once_beside_earlier_replicas() {
+fn the_first_values_of_earlier_replicas_apply_as_stored_keys() {
     if is_skipped() {
         return;
     }
@@ -160,9 +160,9 @@ fn add_field_with_first_value(mut deployment: Deployment) {
     restart(&mut deployment, 1, Earlier, OptionalRetries);
     restart(&mut deployment, 2, Current, OptionalRetries);
 
-    // The next release adds a field, which the earlier version reads, too.
-    assert_eq!(restart(&mut deployment, 2, Current, OptionalTls)["tls"], true);
+    // The earlier version stores the first value of a new field, which this version reads, too.
     assert_eq!(restart(&mut deployment, 1, Earlier, OptionalTls)["tls"], true);
+    assert_eq!(restart(&mut deployment, 2, Current, OptionalTls)["tls"], true);
 
     deployment.writer().edit(&["rm", "/app/tls"]);
     for release in [Earlier, Current] {

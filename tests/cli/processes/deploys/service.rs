@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spinney::Store;
 use spinney::http::Server;
-use spinney::settings::Applied;
+use spinney::settings::{Applied, SettingsBuilder};
 
 /// Environment variable that contains the [`Options`] as JSON.
 pub(crate) const OPTIONS_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
@@ -171,6 +171,16 @@ fn open(options: &Options) -> Result<Store, spinney::Error> {
         }
     }
 }
+
+/// Lets the service compile against this version. With 0.11, the builder's own method takes precedence.
+#[allow(dead_code, reason = "0.11 has the method")]
+trait RemovedIn012<T>: Sized {
+    fn first_values(self, _: T) -> Self {
+        unreachable!("only replicas of 0.11 get first values")
+    }
+}
+
+impl<T> RemovedIn012<T> for SettingsBuilder<T> {}
 
 /// Starts the settings at the first line of the input, and prints their state for each line.
 fn follow<T>(store: &Store, options: &Options) -> Result<(), Box<dyn Error>>

@@ -79,8 +79,13 @@ impl<'a> Baseline<'a> {
             installation
                 .run(Release::V0_7, &Script { steps: vec![Step::Open, Step::Start], ..script.clone() })?;
         }
+
+        // Only the data comes from a run with first values. The two versions are compared without them.
+        let has_first_values =
+            script.settings.as_ref().is_some_and(|settings| settings.first_values.is_some());
+        let script = scripts::upgraded(script);
         let expected = match check {
-            Check::SameProgram => &self.observations,
+            Check::SameProgram if !has_first_values => &self.observations,
             _ => &installation.copy().run(Release::PREVIOUS, &script)?,
         };
         let actual = installation.run(Release::Current, &script)?;

@@ -234,6 +234,16 @@ pub fn reopening_offline(script: &Script) -> Script {
     Script { steps: vec![Step::OpenOffline, Step::Start, Step::Open, Step::Start], ..script.clone() }
 }
 
+/// Applies the upgrade steps of the changelog: first values become the defaults.
+pub fn upgraded(mut script: Script) -> Script {
+    if let Some(settings) = &mut script.settings
+        && let Some(values) = settings.first_values.take()
+    {
+        settings.defaults = Some(values);
+    }
+    script
+}
+
 /// Removes each step and each layer without which `script` still `fails`.
 pub fn shrink(mut script: Script, fails: &dyn Fn(&Script) -> bool) -> Script {
     let step_count = script.steps.len();

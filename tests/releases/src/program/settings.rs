@@ -62,6 +62,16 @@ trait RemovedIn011: Sized {
 
 impl<T> RemovedIn011 for SettingsBuilder<T> {}
 
+/// Lets the program compile against this version.
+#[allow(dead_code, reason = "releases that have the method use their own")]
+trait RemovedIn012<T>: Sized {
+    fn first_values(self, _: T) -> Self {
+        unreachable!("an upgraded script has no first values")
+    }
+}
+
+impl<T> RemovedIn012<T> for SettingsBuilder<T> {}
+
 pub fn start(store: &Store, settings: &Settings) -> Result<Box<dyn RunningSettings>, Error> {
     let start = match settings.part {
         PartType::Plain => start_as::<types::Plain>,

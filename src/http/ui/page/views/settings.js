@@ -203,7 +203,7 @@ function sourcesSection({ keys, is_truncated: isTruncated }) {
 
   const subtitle = [
     "If several sources set a key, the first in this order is used: ",
-    "override, environment, store, environment-default, file, first-value, default.",
+    "override, environment, store, environment-default, file, default.",
     isTruncated && " This list is incomplete, because there are more keys than a replica can report.",
   ];
   const columns = [{ title: "Key" }, { title: "Source", className: "wide" }];
