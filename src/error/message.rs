@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::{Error, KeyError, LeaderError, Loss, WalError};
-use crate::base::model::settings_problem::Problem;
 use crate::base::options::{EDITS, HISTORY_BYTES, PREFIXES, StoreOption, hint};
 
 /// Error messages quote at most this many characters of a key or value.
@@ -136,7 +135,7 @@ macro_rules! debug_as_message {
     )+};
 }
 
-debug_as_message!(Error, LeaderError, Problem, WalError);
+debug_as_message!(Error, LeaderError, WalError);
 #[cfg(feature = "cluster")]
 debug_as_message!(super::NetError);
 
@@ -199,8 +198,11 @@ mod tests {
         let corruption = || WalError::corrupt(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
         assert_eq!(printed(corruption()), corruption().to_string());
 
-        let problem =
-            Problem { key: Key::parse("/a").unwrap(), index: Index::new(1), reason: "bad".to_owned() };
+        let problem = crate::settings::Problem {
+            key: Key::parse("/a").unwrap(),
+            index: Index::new(1),
+            reason: "bad".to_owned(),
+        };
         assert_eq!(printed(problem), "/a: bad");
 
         #[cfg(feature = "cluster")]

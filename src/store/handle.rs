@@ -42,6 +42,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) struct Handle {
     engine: Engine,
     services: Arc<Services>,
+    /// See [`Store::passive_service`].
+    passive_services: Arc<Services>,
     election_timeout: Duration,
     /// A clone of `engine`, from which [`WeakStore`] creates handles for the store's own background threads.
     /// In those handles this field is `None`.
@@ -117,6 +119,7 @@ impl Store {
         Self(Arc::new(Handle {
             engine,
             services: Arc::default(),
+            passive_services: Arc::default(),
             election_timeout,
             background,
             closes_on_drop: true,
@@ -149,6 +152,20 @@ impl Store {
         }
         state.running.push(Arc::clone(&service) as Arc<dyn Service>);
         Ok(service)
+    }
+
+    /// Returns the store's service of type `S`, which is plain data and is never closed.
+    ///
+    /// Background handles lack the other services, because those own such handles and would never be dropped. They do
+    /// share the passive services, so `S` must not own a handle.
+    pub(crate) fn passive_service<S: Service + Default>(&self) -> Arc<S> {
+        let mut state = self.0.passive_services.0.lock();
+        if let Some(service) = state.find() {
+            return service;
+        }
+        let service = Arc::new(S::default());
+        state.running.push(Arc::clone(&service) as Arc<dyn Service>);
+        service
     }
 
     /// Returns true once the application has begun to close the store or to shut it down.
@@ -216,6 +233,7 @@ impl Store {
         Self(Arc::new(Handle {
             engine: self.0.engine.clone(),
             services: Arc::clone(&self.0.services),
+            passive_services: Arc::clone(&self.0.passive_services),
             election_timeout: self.0.election_timeout,
             background: self.0.background.clone(),
             closes_on_drop: false,
@@ -250,12 +268,17 @@ impl Store {
 pub struct WeakStore {
     handle: Weak<Handle>,
     engine: Weak<Engine>,
+    passive_services: Arc<Services>,
 }
 
 impl WeakStore {
     pub(super) fn new(handle: &Arc<Handle>) -> Self {
         let engine = handle.background.as_ref().map(Arc::downgrade).unwrap_or_default();
-        Self { handle: Arc::downgrade(handle), engine }
+        Self {
+            handle: Arc::downgrade(handle),
+            engine,
+            passive_services: Arc::clone(&handle.passive_services),
+        }
     }
 
     /// Returns a handle that keeps the store open, or `None` once all handles have been dropped.
@@ -277,6 +300,7 @@ impl WeakStore {
         let handle = Handle {
             engine,
             services: Arc::default(),
+            passive_services: Arc::clone(&self.passive_services),
             election_timeout: Duration::ZERO,
             background: None,
             closes_on_drop: false,
@@ -302,7 +326,7 @@ impl std::fmt::Debug for WeakStore {
 pub(crate) trait Service: Any + Send + Sync {
     /// Gives the service a chance to submit its last writes, such as releasing locks. [`Store::close`] calls
     /// this before it closes the engine.
-    fn close(&self);
+    fn close(&self) {}
 
     /// Like `close`, but for [`Store::shutdown`], which has its own thread, and can therefore wait for async tasks.
     fn shut_down(&self) {

@@ -29,4 +29,11 @@ impl fmt::Display for Problem {
     }
 }
 
+/// Prints the message, so that an error which `main` returns is readable.
+impl fmt::Debug for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl std::error::Error for Problem {}

@@ -4,7 +4,7 @@
 //! history shows the directory's values, the records have to say which of them are secret.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use foldhash::HashSet;
@@ -18,7 +18,7 @@ use crate::base::node::Node;
 use crate::engine::Pending;
 use crate::settings::reports::inheritances::keeps_inherited_fields;
 use crate::settings::reports::record::{RECORDS_DIR, StoredRecord};
-use crate::store::{Store, WeakStore};
+use crate::store::{Service, Store, WeakStore};
 use crate::typed::convert::names;
 
 /// How long the last good values of a deleted directory are kept after its last replica has stopped. If the
@@ -29,14 +29,20 @@ const RETIRED_REPORT_TTL: Duration = Duration::from_secs(24 * 3600);
 /// [`run_if_due`] pays for this many directories.
 const DIRECTORIES_PER_CALL: usize = 8;
 
+/// How many more settings may start or end in a store before its next sweep.
+#[derive(Default)]
+struct SweepCountdown(AtomicUsize);
+
+impl Service for SweepCountdown {}
+
 /// Sweeps on the first call, and from time to time after that. Call this whenever settings have started.
 pub(crate) fn run_if_due(store: &Store) {
-    let countdown = store.engine().sweep_countdown();
-    if countdown.fetch_sub(1, Ordering::Relaxed) != 0 {
+    let countdown = store.passive_service::<SweepCountdown>();
+    if countdown.0.fetch_sub(1, Ordering::Relaxed) != 0 {
         return;
     }
     let all = [RECORDS_DIR, COPIES_DIR].map(|parent| store.list(parent).unwrap_or_default()).concat();
-    countdown.store(all.len() / DIRECTORIES_PER_CALL, Ordering::Relaxed);
+    countdown.0.store(all.len() / DIRECTORIES_PER_CALL, Ordering::Relaxed);
     run(store, &all);
 }
 
