@@ -1,9 +1,7 @@
 //! [`Election`]: a lock whose holder is visible to others.
 
-use std::task::{Context, Poll};
+use std::task::Waker;
 use std::time::Duration;
-
-use crossbeam_channel::RecvTimeoutError;
 
 use super::TTL_DEFAULT;
 use super::lock::{Lock, LockBuilder};
@@ -11,7 +9,8 @@ use super::queue;
 use crate::base::model::ids::Index;
 use crate::error::Error;
 use crate::state::watch::Watch;
-use crate::store::{IntoValue, Store, Waiter, WeakStore, block_for, block_on};
+use crate::store::receiver::{NoItem, receiver, take_signal};
+use crate::store::{IntoValue, Store, Waiter, WeakStore};
 
 /// Election of a leader among the processes that campaign, from [`Store::election`]. The leader is the holder
 /// of the [`Lock`] at the same key.
@@ -111,47 +110,40 @@ pub struct Leaders {
     last: Option<Option<Leader>>,
 }
 
+receiver! {
+    impl[] Leaders {
+        type Item = Option<Leader>;
+        type IntoIter = LeadersIter;
+
+        /// Waits until the leader differs from the one that was returned last. The first call returns
+        /// immediately.
+        ///
+        /// Returns `Some(None)` if there is currently no leader, and `None` once the store is closed or its member
+        /// has stopped.
+        fn recv;
+
+        /// The result reflects each write of this store that has returned.
+        fn try_recv;
+    }
+}
+
 impl Leaders {
-    /// Waits until the leader differs from the one that was returned last. The first call returns
-    /// immediately.
-    ///
-    /// Returns `Some(None)` if there is currently no leader, and `None` once the store is closed or its member
-    /// has stopped.
-    pub fn recv(&mut self) -> Option<Option<Leader>> {
-        block_on(|context| self.poll_recv(context))
-    }
-
-    /// Like [`Leaders::recv`], but waits no longer than `timeout`.
-    ///
-    /// # Errors
-    ///
-    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is closed.
-    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Leader>, RecvTimeoutError> {
-        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
-        next.ok_or(RecvTimeoutError::Disconnected)
-    }
-
-    /// Like [`Leaders::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
-    /// `select!` does, the next call still reports the change.
-    pub async fn recv_async(&mut self) -> Option<Option<Leader>> {
-        std::future::poll_fn(|context| self.poll_recv(context)).await
-    }
-
-    /// Polls for the next leader, in a task of any async runtime: see [`Leaders::recv`].
-    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
-        // Discard the pending events, because the leader is read from the current data below.
-        while let Poll::Ready(event) = self.watch.poll_recv(context) {
-            if event.is_none() {
-                return Poll::Ready(None);
+    fn next_item(&mut self, waker: Option<&Waker>) -> Result<Option<Leader>, NoItem> {
+        // A closed store has no leader to report, so look for the end behind the pending signals.
+        loop {
+            match take_signal(&self.watch, waker) {
+                NoItem::Skipped => {}
+                NoItem::Idle => break,
+                NoItem::Ended => return Err(NoItem::Ended),
             }
         }
 
-        let Some(store) = self.store.upgrade() else { return Poll::Ready(None) };
+        let store = self.store.upgrade().ok_or(NoItem::Ended)?;
         let leader = leader(&store, &self.key);
         if self.last.as_ref() == Some(&leader) {
-            return Poll::Pending;
+            return Err(NoItem::Idle);
         }
         self.last = Some(leader.clone());
-        Poll::Ready(Some(leader))
+        Ok(leader)
     }
 }

@@ -79,7 +79,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 pub use announced::Announced;
-pub use election::{Election, Leader, Leaders};
+pub use election::{Election, Leader, Leaders, LeadersIter};
 pub use job::{Job, JobRun, Schedule};
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder};

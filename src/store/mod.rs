@@ -14,7 +14,7 @@
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
 //! | undoing edits | `undo.rs`, `revert.rs`, `parts.rs` |
 //! | administration | `status.rs`, `readiness.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
-//! | waiting, and the lifetime of a handle | `waiter.rs`, `handle.rs` |
+//! | waiting, and the lifetime of a handle | `waiter.rs`, `receiver.rs`, `handle.rs` |
 //! | calls for the HTTP server | `http_support.rs`, `v3.rs` |
 
 mod api;
@@ -38,6 +38,7 @@ mod membership_changes;
 pub(crate) mod parts;
 mod put;
 pub(crate) mod readiness;
+pub(crate) mod receiver;
 mod recover;
 mod revert;
 mod status;

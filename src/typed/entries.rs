@@ -4,12 +4,9 @@
 //! last and the current node. The two share everything that has not changed, so comparing them is cheap.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::task::Waker;
 
-use crossbeam_channel::{RecvTimeoutError, TryRecvError};
 use serde::de::DeserializeOwned;
 
 use super::convert::de::read_entry;
@@ -19,7 +16,8 @@ use crate::base::model::key::Key;
 use crate::base::node::{Children, Node};
 use crate::error::Error;
 use crate::state::watch::Watch;
-use crate::store::{Store, block_for, block_on};
+use crate::store::Store;
+use crate::store::receiver::{NoItem, receiver, take_signal};
 
 /// A subscription to typed entries, from [`Table::watch`](crate::Table::watch), [`Store::watch_entries`] or
 /// [`Store::watch_entry`].
@@ -82,9 +80,6 @@ pub struct Entry<T> {
     /// The value, `None` if the entry does not exist, or [`Error::Unreadable`].
     pub value: Result<Option<T>, Error>,
 }
-
-/// The blocking iterator over the batches of [`Entries`].
-pub struct EntriesIter<T>(Entries<T>);
 
 /// # Watch keys as a type
 impl Store {
@@ -168,6 +163,19 @@ fn custom_reader<T, E: fmt::Display>(
     })
 }
 
+receiver! {
+    impl[T] Entries<T> {
+        type Item = Vec<Entry<T>>;
+        type IntoIter = EntriesIter;
+
+        /// Waits for the next batch. The first call returns at once. Returns `None` after the final state.
+        fn recv;
+
+        /// The batch includes each write of this store that has returned.
+        fn try_recv;
+    }
+}
+
 impl<T> Entries<T> {
     pub(super) fn start(
         store: &Store,
@@ -188,65 +196,9 @@ impl<T> Entries<T> {
         self.index
     }
 
-    /// Waits for the next batch. The first call returns at once. Returns `None` after the final state.
-    pub fn recv(&mut self) -> Option<Vec<Entry<T>>> {
-        block_on(|context| self.poll_recv(context))
-    }
-
-    /// Like [`Entries::recv`], but waits no longer than `timeout`.
-    ///
-    /// # Errors
-    ///
-    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] after the final state.
-    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Vec<Entry<T>>, RecvTimeoutError> {
-        match block_for(timeout, |context| self.poll_recv(context)) {
-            Some(batch) => batch.ok_or(RecvTimeoutError::Disconnected),
-            // The last poll may have taken a signal, and not yet have seen the end of the watch.
-            None => self.try_recv().map_err(|error| match error {
-                TryRecvError::Empty => RecvTimeoutError::Timeout,
-                TryRecvError::Disconnected => RecvTimeoutError::Disconnected,
-            }),
-        }
-    }
-
-    /// Like [`Entries::recv`], but does not wait. The batch includes each write of this store that has returned.
-    ///
-    /// # Errors
-    ///
-    /// [`TryRecvError::Empty`] if nothing has changed; [`TryRecvError::Disconnected`] after the final state.
-    pub fn try_recv(&mut self) -> Result<Vec<Entry<T>>, TryRecvError> {
-        // Take the signal first, because the end of the watch can be queued behind it.
-        let _ = self.watch.try_recv();
-        let has_ended = matches!(self.watch.try_recv(), Err(TryRecvError::Disconnected));
-
-        match self.next_batch() {
-            Some(batch) => Ok(batch),
-            None if has_ended => Err(TryRecvError::Disconnected),
-            None => Err(TryRecvError::Empty),
-        }
-    }
-
-    /// Like [`Entries::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
-    /// `select!` does, the next call still returns the changes.
-    pub async fn recv_async(&mut self) -> Option<Vec<Entry<T>>> {
-        poll_fn(|context| self.poll_recv(context)).await
-    }
-
-    /// Polls for the next batch, for a future or stream of your own: see [`Entries::recv`].
-    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Vec<Entry<T>>>> {
-        // Take the signal before reading the tree, so that any later change sends a new signal.
-        let signal = self.watch.poll_recv(context);
-        match (self.next_batch(), signal) {
-            (Some(batch), _) => Poll::Ready(Some(batch)),
-            (None, Poll::Ready(None)) => Poll::Ready(None),
-            (None, Poll::Ready(Some(_))) => {
-                // No entry has changed, and the watch has not stored the waker. Ask to be polled again, because a
-                // loop here could outlast the caller's timeout.
-                context.waker().wake_by_ref();
-                Poll::Pending
-            }
-            (None, Poll::Pending) => Poll::Pending,
-        }
+    fn next_item(&mut self, waker: Option<&Waker>) -> Result<Vec<Entry<T>>, NoItem> {
+        let no_item = take_signal(&self.watch, waker);
+        self.next_batch().ok_or(no_item)
     }
 
     /// Reads the entries that have changed. Returns `None` if there is nothing to report.
@@ -312,31 +264,8 @@ fn has_same_content(before: Option<&Node>, after: Option<&Node>) -> bool {
     }
 }
 
-impl<T> IntoIterator for Entries<T> {
-    type Item = Vec<Entry<T>>;
-    type IntoIter = EntriesIter<T>;
-
-    fn into_iter(self) -> EntriesIter<T> {
-        EntriesIter(self)
-    }
-}
-
-impl<T> Iterator for EntriesIter<T> {
-    type Item = Vec<Entry<T>>;
-
-    fn next(&mut self) -> Option<Vec<Entry<T>>> {
-        self.0.recv()
-    }
-}
-
 impl<T> fmt::Debug for Entries<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Entries").field("key", self.watch.key()).finish_non_exhaustive()
-    }
-}
-
-impl<T> fmt::Debug for EntriesIter<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("EntriesIter").field(&self.0).finish()
     }
 }

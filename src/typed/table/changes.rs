@@ -5,12 +5,8 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
-
-use crossbeam_channel::{RecvTimeoutError, TryRecvError};
+use std::task::Waker;
 
 use super::iter::EntryReader;
 use super::{Table, TableIter};
@@ -19,7 +15,7 @@ use crate::base::node::{Children, Node};
 use crate::error::Error;
 use crate::state::replica::versions::{FellBehind, Version, VersionQueue};
 use crate::state::watch::{Watch, WatchedTree};
-use crate::store::{block_for, block_on};
+use crate::store::receiver::{NoItem, receiver, take_signal};
 use crate::typed::convert::names;
 use crate::typed::entries::{EntryScope, changed_children};
 
@@ -113,55 +109,27 @@ impl<T> Table<T> {
     }
 }
 
+receiver! {
+    impl[T] Changes<T> {
+        type Item = TableEvent<T>;
+        type IntoIter = ChangesIter;
+
+        /// Waits for the next event. Returns `None` after the store's last change.
+        fn recv;
+
+        /// The events of each write of this store that has returned are ready.
+        fn try_recv;
+    }
+}
+
 impl<T> Changes<T> {
-    /// Waits for the next event. Returns `None` after the store's last change.
-    pub fn recv(&mut self) -> Option<TableEvent<T>> {
-        block_on(|context| self.poll_recv(context))
-    }
-
-    /// Like [`Changes::recv`], but waits no longer than `timeout`.
-    ///
-    /// # Errors
-    ///
-    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] after the last change.
-    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<TableEvent<T>, RecvTimeoutError> {
-        let event = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
-        event.ok_or(RecvTimeoutError::Disconnected)
-    }
-
-    /// Like [`Changes::recv`], but does not wait. Each write of this store that has returned is ready.
-    ///
-    /// # Errors
-    ///
-    /// [`TryRecvError::Empty`] if no event is ready; [`TryRecvError::Disconnected`] after the last change.
-    pub fn try_recv(&mut self) -> Result<TableEvent<T>, TryRecvError> {
-        // The end of the watch can be queued behind a signal.
-        let end = self.watch.try_recv().and_then(|_| self.watch.try_recv()).err();
-        self.next_event().ok_or(end.unwrap_or(TryRecvError::Empty))
-    }
-
-    /// Like [`Changes::recv`], but can be awaited on any runtime. It is cancel-safe.
-    pub async fn recv_async(&mut self) -> Option<TableEvent<T>> {
-        poll_fn(|context| self.poll_recv(context)).await
-    }
-
-    /// Polls for the next event, for a future or stream of your own: see [`Changes::recv`].
-    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<TableEvent<T>>> {
+    fn next_item(&mut self, waker: Option<&Waker>) -> Result<TableEvent<T>, NoItem> {
         if let Some(event) = self.next_event() {
-            return Poll::Ready(Some(event));
+            return Ok(event);
         }
 
-        // Take the signal before looking again, so that any later change sends a new signal.
-        let signal = self.watch.poll_recv(context);
-        match (self.next_event(), signal) {
-            (None, Poll::Pending) => Poll::Pending,
-            (None, Poll::Ready(Some(_))) => {
-                // The watch has not stored the waker.
-                context.waker().wake_by_ref();
-                Poll::Pending
-            }
-            (event, _) => Poll::Ready(event),
-        }
+        let no_item = take_signal(&self.watch, waker);
+        self.next_event().ok_or(no_item)
     }
 
     fn next_event(&mut self) -> Option<TableEvent<T>> {

@@ -6,6 +6,7 @@ mod members;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod mirrors;
 mod model;
+mod receivers;
 mod watches;
 
 use std::sync::Arc;
