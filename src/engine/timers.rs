@@ -40,8 +40,9 @@ pub(super) struct StoreClock {
     pub(super) is_steady: bool,
 }
 
-/// Runs the timers of one store.
+/// Runs the timers of one store, or those of its file watcher.
 pub(crate) struct TimerThread {
+    thread_name: &'static str,
     state: Mutex<TimerQueue>,
     /// Wakes the thread when the earliest timer has changed.
     changed: Condvar,
@@ -70,7 +71,13 @@ pub(crate) struct TimerHandle {
 
 impl TimerThread {
     pub(super) fn new() -> Arc<Self> {
+        Self::named("spinney-timer")
+    }
+
+    /// Returns timers with a thread of their own, for actions that must not delay the timers of a store.
+    pub(crate) fn named(thread_name: &'static str) -> Arc<Self> {
         Arc::new(Self {
+            thread_name,
             state: Mutex::default(),
             changed: Condvar::new(),
             store_clock: OnceLock::new(),
@@ -128,7 +135,7 @@ impl TimerThread {
         let mut state = self.state.lock();
         if !state.has_thread {
             let timers = Arc::clone(self);
-            spawn("spinney-timer", move || timers.run()).map_err(|source| Error::NoThread { source })?;
+            spawn(self.thread_name, move || timers.run()).map_err(|source| Error::NoThread { source })?;
             state.has_thread = true;
         }
 

@@ -22,6 +22,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::base::os::calls::Process;
+use crate::engine::TimerHandle;
 use crate::error::Error;
 use crate::store::{Service, Store};
 #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -36,13 +37,15 @@ use scheduler::{CHECK_INTERVAL, Scheduler};
 /// Watches the files of one instance of settings, until it is dropped.
 pub(crate) struct FileWatcher {
     reader: Arc<Mutex<FileReader>>,
+    /// Keeps the call of [`FileReader::begin`] scheduled.
+    _beginning: TimerHandle,
     process: Process,
 }
 
 /// What the [`FileWatcher`]s of a store share.
 struct SharedWatcher {
     observer: PathObserver,
-    scheduler: Scheduler,
+    scheduler: Arc<Scheduler>,
 }
 
 /// Lets new settings find the [`SharedWatcher`] of their store.
@@ -75,12 +78,12 @@ impl FileWatcher {
 
         let weak = Arc::downgrade(&reader);
         let callbacks = store.engine().state().callback_pool();
-        shared.scheduler.call(move || {
+        let beginning = shared.scheduler.call(move || {
             weak.upgrade().iter().for_each(|reader| reader.lock().begin());
             // The settings are about to subscribe to their directory.
             callbacks.start_ahead();
-        });
-        Ok(Self { reader, process: Process::current() })
+        })?;
+        Ok(Self { reader, _beginning: beginning, process: Process::current() })
     }
 
     /// Calls `changed` on a background thread with the texts of all files, whenever one of them has changed since it was

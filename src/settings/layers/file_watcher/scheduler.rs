@@ -1,22 +1,21 @@
 //! [`Scheduler`]: runs each [`FileReader`] that has events, or whose files are due to be checked.
 //!
-//! A read, a parser or a check can take arbitrarily long, so readers run on a [`ReaderPool`]. A reader that
-//! waits for its files to settle occupies no thread. Only [`FileReader::begin`] runs on the scheduler's own thread: it
-//! parses nothing, and its files have just been read.
+//! A read, a parser or a check can take arbitrarily long, so readers run on a [`CallbackPool`]. A reader that
+//! waits for its files to settle occupies no thread, but a timer. Only [`FileReader::begin`] runs on the thread of the timers: it
+//! parses nothing, and its files have just been read. It may still wait for the disk, so these timers are not the store's.
 
-use std::collections::VecDeque;
+use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, after, at, bounded, never, select, unbounded};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::observer::FileActivity;
 use super::reader::FileReader;
-use crate::base::os::threads::spawn;
-use crate::engine::Clock;
+use crate::engine::{Clock, TimerHandle, TimerThread};
 use crate::error::Error;
+use crate::state::watch::{CallbackPool, PoolTask};
 
 /// How often a file is read if it cannot be watched. An operator hardly notices this delay.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,21 +26,14 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of readers that run at a time. A few blocked parsers leave enough threads for the others.
 const THREADS_MAX: usize = 16;
 
-/// How long a thread waits for more work. This bridges the pauses between the steps of a reload.
-const THREAD_IDLE_MAX: Duration = Duration::from_millis(300);
-
-/// A handle of the scheduler's thread. The thread exits when the handle and all its inboxes are dropped.
+/// The timers and the threads that the readers of a store share. The threads exit when the scheduler and all its inboxes are dropped.
 pub(super) struct Scheduler {
-    /// Contains at most one request of each kind for each inbox.
-    requests: Sender<RunRequest>,
-}
-
-enum RunRequest {
-    Call(Box<dyn FnOnce() + Send>),
-    Now(Arc<Inbox>),
-    At(Instant, Arc<Inbox>),
-    /// The reference is weak, so that a waiting check does not keep the scheduler's thread alive.
-    AtNextCheck(CheckRate, Weak<Inbox>),
+    timers: Arc<TimerThread>,
+    /// A timer that is never due. It keeps the thread alive, so setting another timer fails only in a forked child.
+    _keep_alive: TimerHandle,
+    pool: Arc<CallbackPool>,
+    /// One for each [`CheckRate`].
+    rounds: [Mutex<CheckRound>; 2],
 }
 
 /// How often an idle reader checks its files.
@@ -55,9 +47,9 @@ pub(super) enum CheckRate {
 
 /// The readers that wait for a check at one [`CheckRate`]. They share a timer, so that the process wakes once for all.
 struct CheckRound {
-    rate: CheckRate,
     interval: Duration,
-    timer: Receiver<Instant>,
+    timer: Option<TimerHandle>,
+    /// The references are weak, because each inbox owns the scheduler.
     inboxes: Vec<Weak<Inbox>>,
 }
 
@@ -67,138 +59,64 @@ pub(super) struct Inbox {
     /// The latest activity of each file that says whether the file is complete.
     last: Mutex<Vec<FileActivity>>,
     last_woken: Mutex<Instant>,
-    /// A channel with one slot, which is full while the reader has to look at its files.
-    signal: Sender<()>,
-    signals: Receiver<()>,
-    /// Whether the reader runs, or waits for its next step.
-    is_scheduled: Mutex<bool>,
+    /// Whether the reader has to look at its files.
+    has_events: AtomicBool,
+    /// The timer of the step that the reader runs or waits for. `None` while the reader is idle.
+    step: Mutex<Option<TimerHandle>>,
+    /// The reader stays in the pool until it is idle, so that the threads outlast the pauses of a reload.
+    is_in_pool: AtomicBool,
     /// For each [`CheckRate`], whether its next round includes the reader.
     awaits_check: [AtomicBool; 2],
-    requests: Sender<RunRequest>,
+    scheduler: Arc<Scheduler>,
 }
 
 impl Scheduler {
     /// Only tests pass another `check_interval` than [`CHECK_INTERVAL`].
-    pub(super) fn start(check_interval: Duration) -> Result<Self, Error> {
-        let (requests, received) = unbounded();
-        spawn("spinney-files", move || serve(&received, check_interval))
-            .map_err(|source| Error::NoThread { source })?;
-        Ok(Self { requests })
+    pub(super) fn start(check_interval: Duration) -> Result<Arc<Self>, Error> {
+        let timers = TimerThread::named("spinney-files");
+        let round = |interval| Mutex::new(CheckRound { interval, timer: None, inboxes: Vec::new() });
+        Ok(Arc::new(Self {
+            _keep_alive: timers.after(Duration::MAX, || {})?,
+            timers,
+            pool: CallbackPool::with_limit("spinney-reload", THREADS_MAX),
+            rounds: [round(POLL_INTERVAL), round(check_interval)],
+        }))
     }
 
-    /// Runs `call` on the scheduler's thread, so it must not run the application's code.
-    pub(super) fn call(&self, call: impl FnOnce() + Send + 'static) {
-        let _ = self.requests.send(RunRequest::Call(Box::new(call)));
+    /// Runs `call` on the thread of the timers, so it must not run the application's code.
+    pub(super) fn call(&self, call: impl FnOnce() + Send + 'static) -> Result<TimerHandle, Error> {
+        self.timers.after(Duration::ZERO, call)
     }
 
-    pub(super) fn new_inbox(&self, reader: Weak<Mutex<FileReader>>, files: usize) -> Arc<Inbox> {
-        let (signal, signals) = bounded(1);
+    pub(super) fn new_inbox(self: &Arc<Self>, reader: Weak<Mutex<FileReader>>, files: usize) -> Arc<Inbox> {
         Arc::new(Inbox {
             reader,
             last: Mutex::new(vec![FileActivity::Other; files]),
             last_woken: Mutex::new(Clock::instant()),
-            signal,
-            signals,
-            is_scheduled: Mutex::new(false),
+            has_events: AtomicBool::new(false),
+            step: Mutex::new(None),
+            is_in_pool: AtomicBool::new(false),
             awaits_check: Default::default(),
-            requests: self.requests.clone(),
+            scheduler: Arc::clone(self),
         })
     }
-}
 
-fn serve(requests: &Receiver<RunRequest>, check_interval: Duration) {
-    let mut fast = CheckRound::new(CheckRate::Fast, POLL_INTERVAL);
-    let mut slow = CheckRound::new(CheckRate::Slow, check_interval);
-    // The readers that wait for their next step, earliest first.
-    let mut paused: VecDeque<(Instant, Arc<Inbox>)> = VecDeque::new();
-    let pool = Arc::new(ReaderPool::default());
-    loop {
-        let next_step = paused.front().map_or_else(never, |(due, _)| at(*due));
-        select! {
-            recv(requests) -> request => match request {
-                Ok(RunRequest::Call(call)) => call(),
-                Ok(RunRequest::Now(inbox)) => pool.run(inbox),
-                Ok(RunRequest::At(due, inbox)) => {
-                    paused.insert(paused.partition_point(|(other, _)| *other <= due), (due, inbox));
-                }
-                Ok(RunRequest::AtNextCheck(CheckRate::Fast, inbox)) => fast.add(inbox),
-                Ok(RunRequest::AtNextCheck(CheckRate::Slow, inbox)) => slow.add(inbox),
-                Err(_) => return,
-            },
-            recv(next_step) -> _ => {
-                if let Some((_, inbox)) = paused.pop_front() {
-                    pool.run(inbox);
-                }
-            }
-            recv(fast.timer) -> _ => fast.run(),
-            recv(slow.timer) -> _ => slow.run(),
+    fn add_to_round(self: &Arc<Self>, rate: CheckRate, inbox: Weak<Inbox>) {
+        let mut round = self.rounds[rate as usize].lock();
+        if round.inboxes.is_empty() {
+            let scheduler = Arc::downgrade(self);
+            let run = move || scheduler.upgrade().iter().for_each(|scheduler| scheduler.run_round(rate));
+            round.timer = self.timers.after(round.interval, run).ok();
         }
-    }
-}
-
-impl CheckRound {
-    fn new(rate: CheckRate, interval: Duration) -> Self {
-        Self { rate, interval, timer: never(), inboxes: Vec::new() }
+        round.inboxes.push(inbox);
     }
 
-    fn add(&mut self, inbox: Weak<Inbox>) {
-        if self.inboxes.is_empty() {
-            self.timer = after(self.interval);
-        }
-        self.inboxes.push(inbox);
-    }
-
-    fn run(&mut self) {
-        for inbox in self.inboxes.drain(..).filter_map(|inbox| inbox.upgrade()) {
-            inbox.awaits_check[self.rate as usize].store(false, Ordering::SeqCst);
+    fn run_round(&self, rate: CheckRate) {
+        let inboxes = mem::take(&mut self.rounds[rate as usize].lock().inboxes);
+        for inbox in inboxes.iter().filter_map(Weak::upgrade) {
+            inbox.awaits_check[rate as usize].store(false, Ordering::SeqCst);
             inbox.schedule();
         }
-    }
-}
-
-/// Up to [`THREADS_MAX`] threads, which exist only while there is work.
-#[derive(Default)]
-struct ReaderPool {
-    queue: Mutex<ReaderQueue>,
-    has_work: Condvar,
-}
-
-#[derive(Default)]
-struct ReaderQueue {
-    due: VecDeque<Arc<Inbox>>,
-    threads: usize,
-    /// `busy_threads <= threads`
-    busy_threads: usize,
-}
-
-impl ReaderPool {
-    fn run(self: &Arc<Self>, inbox: Arc<Inbox>) {
-        let mut queue = self.queue.lock();
-        let has_free_thread = queue.busy_threads + queue.due.len() < queue.threads;
-        if !has_free_thread && queue.threads < THREADS_MAX {
-            let pool = Arc::clone(self);
-            if spawn("spinney-reload", move || pool.work()).is_ok() {
-                queue.threads += 1;
-            } else if queue.threads == 0 {
-                // Delaying the other readers is better than missing an edit.
-                drop(queue);
-                return inbox.run_reader();
-            }
-        }
-        queue.due.push_back(inbox);
-        self.has_work.notify_one();
-    }
-
-    fn work(&self) {
-        let mut queue = self.queue.lock();
-        loop {
-            self.has_work.wait_while_for(&mut queue, |queue| queue.due.is_empty(), THREAD_IDLE_MAX);
-            let Some(inbox) = queue.due.pop_front() else { break };
-            queue.busy_threads += 1;
-            MutexGuard::unlocked(&mut queue, move || inbox.run_reader());
-            queue.busy_threads -= 1;
-        }
-        queue.threads -= 1;
     }
 }
 
@@ -214,13 +132,13 @@ impl Inbox {
     /// Makes the reader look at all its files, as after an event.
     pub(super) fn wake(self: &Arc<Self>) {
         *self.last_woken.lock() = Clock::instant();
-        let _ = self.signal.try_send(());
+        self.has_events.store(true, Ordering::SeqCst);
         self.schedule();
     }
 
     pub(super) fn request_check(self: &Arc<Self>, rate: CheckRate) {
         if !self.awaits_check[rate as usize].swap(true, Ordering::SeqCst) {
-            let _ = self.requests.send(RunRequest::AtNextCheck(rate, Arc::downgrade(self)));
+            self.scheduler.add_to_round(rate, Arc::downgrade(self));
         }
     }
 
@@ -242,31 +160,58 @@ impl Inbox {
     }
 
     pub(super) fn has_events(&self) -> bool {
-        !self.signals.is_empty()
+        self.has_events.load(Ordering::SeqCst)
     }
 
     /// Marks all events as seen.
     pub(super) fn clear_events(&self) {
-        let _ = self.signals.try_recv();
+        self.has_events.store(false, Ordering::SeqCst);
     }
 
+    /// Makes an idle reader take a step. Even that step goes through a timer, because the caller may hold locks that the
+    /// reader needs.
     fn schedule(self: &Arc<Self>) {
-        let was_scheduled = std::mem::replace(&mut *self.is_scheduled.lock(), true);
-        if !was_scheduled {
-            let _ = self.requests.send(RunRequest::Now(Arc::clone(self)));
+        let mut step = self.step.lock();
+        if step.is_none() {
+            self.set_timer(&mut step, Duration::ZERO);
         }
     }
 
-    fn run_reader(self: &Arc<Self>) {
-        let Some(reader) = self.reader.upgrade() else { return };
+    /// `step` stays locked meanwhile, because a quick reader could otherwise store its next timer before this one.
+    fn set_timer(self: &Arc<Self>, step: &mut Option<TimerHandle>, delay: Duration) {
+        let inbox = Arc::clone(self);
+        *step = self.scheduler.timers.after(delay, move || inbox.pass_to_pool()).ok();
+    }
+
+    fn pass_to_pool(self: Arc<Self>) {
+        let pool = &self.scheduler.pool;
+        if self.is_in_pool.load(Ordering::SeqCst) || pool.join().is_ok() {
+            self.is_in_pool.store(true, Ordering::SeqCst);
+            pool.push(Arc::clone(&self) as Arc<dyn PoolTask>);
+        } else {
+            // The system has no more threads. Delaying the other readers is better than missing an edit.
+            self.run();
+        }
+    }
+
+    fn leave_pool(&self) {
+        if self.is_in_pool.swap(false, Ordering::SeqCst) {
+            self.scheduler.pool.leave();
+        }
+    }
+}
+
+impl PoolTask for Inbox {
+    fn run(self: Arc<Self>) {
+        let Some(reader) = self.reader.upgrade() else { return self.leave_pool() };
         let mut reader = reader.lock();
         if let Some(pause) = reader.step() {
-            let _ = self.requests.send(RunRequest::At(Clock::instant() + pause, Arc::clone(self)));
-            return;
+            return self.set_timer(&mut self.step.lock(), pause);
         }
+        self.leave_pool();
 
         // An event or a check that came during the run could not schedule the reader.
-        *self.is_scheduled.lock() = false;
+        *self.step.lock() = None;
         if self.has_events() {
             self.schedule();
         } else {
