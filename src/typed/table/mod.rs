@@ -232,6 +232,34 @@ impl<T> Table<T> {
         self.codec.decode(node.as_ref())
     }
 
+    /// Returns the number of entries. The call neither visits nor decodes them, so it also counts those for which
+    /// [`Table::iter`] yields an error.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Table::iter`].
+    ///
+    /// ```
+    /// let ports = spinney::Store::in_memory().table::<u16>("/ports")?;
+    /// assert!(ports.is_empty()?);
+    /// ports.insert("http", &80).wait()?;
+    /// assert_eq!(ports.len()?, 1);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[doc(alias = "count")]
+    pub fn len(&self) -> Result<usize, Error> {
+        Ok(self.iter()?.count())
+    }
+
+    /// Whether [`Table::len`] is zero.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Table::iter`].
+    pub fn is_empty(&self) -> Result<bool, Error> {
+        Ok(self.len()? == 0)
+    }
+
     /// Returns all entries at one index, sorted by name. The iterator holds no lock, and sees no later write.
     ///
     /// A bad entry is an [`Error::Unreadable`] for that entry alone. So is a key whose name another writer has
@@ -240,7 +268,6 @@ impl<T> Table<T> {
     /// # Errors
     ///
     /// [`Error::NotADirectory`] if a file is in the place of the table's directory.
-    #[doc(alias = "len", alias = "count")]
     pub fn iter(&self) -> Result<TableIter<T>, Error> {
         self.range(..)
     }

@@ -143,6 +143,41 @@ fn a_file_in_place_of_the_directory_is_an_error_and_stays() {
 }
 
 #[test]
+fn len_counts_the_visible_children_without_reading_them() {
+    let store = Store::in_memory();
+    let table = store.table::<u32>(DIR).unwrap();
+    let size = || (table.len().unwrap(), table.is_empty().unwrap());
+    assert_eq!(size(), (0, true));
+
+    store.set(format!("{DIR}/_hidden"), 1).unwrap();
+    assert_eq!(size(), (0, true));
+    table.insert("_escaped", &1).wait().unwrap();
+    store.set(format!("{DIR}/unreadable/field"), "many").unwrap();
+    assert_eq!(size(), (2, false));
+    table.remove("unreadable").wait().unwrap();
+    assert_eq!(size(), (1, false));
+
+    let file = store.table::<u32>(format!("{DIR}/_hidden")).unwrap();
+    assert!(matches!(file.len(), Err(Error::NotADirectory { .. })));
+    assert!(matches!(file.is_empty(), Err(Error::NotADirectory { .. })));
+}
+
+#[test]
+fn a_transaction_depends_on_the_len_that_it_has_read() {
+    let store = Store::in_memory();
+    let table = store.table::<usize>(DIR).unwrap();
+    let count = |txn: &mut spinney::TableTransaction| {
+        let len = table.len()?;
+        if len == 0 {
+            thread::scope(|scope| scope.spawn(|| table.insert("other", &0).wait()).join().unwrap())?;
+        }
+        txn.insert(&table, "len", &len)
+    };
+    store.transact(count).wait().unwrap();
+    assert_eq!(table.get("len").unwrap(), Some(1));
+}
+
+#[test]
 fn bad_keys_of_other_writers_harm_no_entry() {
     let store = any_store();
     let table = store.table::<u32>(DIR).unwrap();
