@@ -20,7 +20,7 @@ use crate::state::watch::Watch;
 /// Why a receiver has no item.
 #[derive(Clone, Copy)]
 pub(crate) enum NoItem {
-    /// Nothing has changed. The next change wakes the waker. Without a waker, the one of an earlier call stays stored.
+    /// Nothing has changed. If the caller has passed a waker, the next change wakes it.
     Idle,
     /// Something has changed that makes no item. The waker is not stored, so the caller has to ask again.
     Skipped,

@@ -64,7 +64,7 @@ use insert::Insert;
 use iter::EntryReader;
 use replacement::Expiry;
 
-pub use changes::{Changes, TableEvent};
+pub use changes::{Changes, ChangesIter, TableEvent};
 pub(crate) use current_run::refuse_write as refuse_write_in_transaction;
 pub use edit_result::EditResult;
 pub use iter::TableIter;
