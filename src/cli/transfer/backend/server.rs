@@ -120,7 +120,11 @@ impl Server<'_> {
         index: Option<u64>,
     ) -> Result<u64, ApplyError> {
         let Self { context, cluster, .. } = self;
-        let transact = |index| transact(context, cluster, steps, with_hidden, index);
+        let transact = |index| match transact(context, cluster, steps, with_hidden, index) {
+            // etcd refuses the route without reading a large body, which can break the connection.
+            Err(ApplyError::Unconfirmed(_)) if self.is_etcd() => Err(ApplyError::NoTransactions),
+            result => result,
+        };
         let [step] = steps else { return transact(index) };
 
         // Prefer a transaction for overwriting a key that gets a TTL, because a compare-and-swap can count as a renewal.
