@@ -7,14 +7,12 @@ use super::dispatcher::Dispatcher;
 use super::layout::QueueView;
 use super::line::Line;
 use crate::base::model::edit::Attribution;
+use crate::engine::Retries;
 use crate::error::Error;
 use crate::state::tree::{AttributedTransaction, Check, Command, Purpose, Transaction};
 use crate::store::{Store, Waiter};
 use crate::typed::convert::names;
 use crate::typed::table::refuse_write_in_transaction;
-
-/// A write is planned again if a worker changes its task first, but no more often than this.
-const ATTEMPTS_MAX: usize = 100;
 
 /// Changes the tasks of one queue, whatever their type.
 pub(crate) struct Operator {
@@ -142,7 +140,8 @@ impl Operator {
     ) -> Result<bool, Error> {
         self.dispatcher.returns.settled().await;
         self.store.latest().await?;
-        for _ in 0..ATTEMPTS_MAX {
+        let mut retries = Retries::default();
+        loop {
             let Some(transaction) = self.dispatcher.read(&mut plan)?? else { return Ok(false) };
             let write = AttributedTransaction {
                 transaction: Transaction { purpose: self.purpose, ..transaction },
@@ -151,10 +150,12 @@ impl Operator {
             };
             match self.store.engine().submit(Command::from(write).only_if(self.conditions.clone())).await {
                 Err(Error::CompareFailed { key, .. })
-                    if self.conditions.iter().all(|check| check.key != key) => {}
+                    if self.conditions.iter().all(|check| check.key != key) =>
+                {
+                    retries.after_conflict()?
+                }
                 result => return result.map(|()| true),
             }
         }
-        Err(Error::Contended)
     }
 }

@@ -18,6 +18,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::engine::Pending;
+use crate::engine::Retries;
 use crate::error::Error;
 use crate::store::{Store, View};
 use crate::typed::convert::names;
@@ -29,10 +30,6 @@ pub(crate) const HIGH_WATER_MARKS_DIR: &str = "/_spinney/applied";
 /// user can cause them to be written.
 const HIGH_WATER_MARKS_MAX: usize = 4_096;
 
-/// The maximum number of attempts to raise a mark that other members update concurrently. Few attempts
-/// are needed, because the members nearly always write the same index.
-const ATTEMPTS_MAX: usize = 10;
-
 /// Returns the mark of `dir`, or `None` if its key is missing or holds no number.
 pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
     view.get(key_of(dir)).ok()?.parse().map(Index::new)
@@ -43,18 +40,18 @@ pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
 /// Also returns `Ok` without writing if `dir` is not known to have existed, its path is too long, or there
 /// are too many marks. Fails with [`Error::Contended`] if concurrent writes defeat every attempt.
 pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<(), Error> {
-    for _ in 0..ATTEMPTS_MAX {
+    let mut retries = Retries::default();
+    loop {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
         match write.await {
             // Another writer has just updated the mark. Read it again and retry.
-            Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => {}
+            Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => retries.after_conflict()?,
             // The mark's key includes the path of the settings directory, and exceeds the store's size
             // limit. Retrying would not help.
             Err(Error::TooLarge { .. }) => return Ok(()),
             result => return result.map(drop),
         }
     }
-    Err(Error::Contended)
 }
 
 /// Like [`raise`], but does not wait or retry. Returns `None` if the mark is already high enough, or if
