@@ -1,7 +1,7 @@
 //! Decodes handshake messages. A message that decodes must encode to the same bytes.
 
 use spinney::internals::net::wire::{
-    CLOSING_BYTES, Challenge, GREETING_BYTES, Hello, Proof, VERSION_MAX, Verdict,
+    CLOSING_BYTES, Challenge, Conclusion, GREETING_BYTES, Hello, Proof, VERSION_MAX,
 };
 
 pub(crate) fn run(bytes: &[u8]) {
@@ -39,7 +39,7 @@ fn closing(bytes: &[u8; CLOSING_BYTES]) {
     if let Ok(proof) = Proof::decode(bytes) {
         assert_eq!(&proof.encode(), bytes);
     }
-    if let Ok(verdict) = Verdict::decode(bytes) {
-        assert_eq!(&verdict.encode(), bytes);
+    if let Ok(conclusion) = Conclusion::decode(bytes) {
+        assert_eq!(&conclusion.encode(), bytes);
     }
 }

@@ -13,7 +13,7 @@
 //!
 //! TTL renewals need no space in the tree, and have a separate queue limit, so that a flood of other writes
 //! cannot make a lease expire. A full disk or log is handled by the replica, in
-//! `src/state/replica/admission.rs`.
+//! `src/state/replica/backpressure.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

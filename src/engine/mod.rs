@@ -20,7 +20,7 @@
 //! The [`pipeline`] lets the read-modify-writes of a contended key share their fsyncs.
 //!
 //! If the queue or the tree is full, [`admission`] refuses a write before it is queued. If the disk or the
-//! log is full, the replica refuses it (`src/state/replica/admission.rs`).
+//! log is full, the replica refuses it (`src/state/replica/backpressure.rs`).
 //!
 //! All kinds of engine can have three more threads, which start when they are first needed. `spinney-callback`
 //! runs the callbacks of [`Pending::on_done`], `spinney-guard` runs the queued writes that [`guards`] have to

@@ -4,8 +4,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::TTL_DEFAULT;
+use super::contenders;
 use super::lock::{Lock, LockBuilder};
-use super::queue;
 use crate::base::model::ids::Index;
 use crate::error::Error;
 use crate::state::watch::Watch;
@@ -95,7 +95,7 @@ impl Election {
 /// Returns the leader of the election at `key`, which is the first entry in the queue of that lock.
 fn leader(store: &Store, key: &str) -> Option<Leader> {
     let view = store.view();
-    let first = queue::first(&view, &super::parse(key).ok()?)?;
+    let first = contenders::first(&view, &super::parse(key).ok()?)?;
     Some(Leader { value: String::from_utf8_lossy(first.value).into_owned(), token: first.token })
 }
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::queue::{self, Contender};
+use super::contenders::{self, Contender};
 use crate::base::collections::sort;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::key::{self, Key};
@@ -111,7 +111,8 @@ pub(crate) fn at(root: &Node, node: &Node, now: Timestamp) -> Vec<LockListEntry>
     for (position, (file, contender)) in files.into_iter().zip(&queue).enumerate() {
         // The queue is first come, first served, so everyone behind a waiter is waiting too.
         let ahead = queue[..position].iter().rev().copied();
-        holds = holds && queue::blockers(node.key(), ahead, contender.mode).is_ok_and(|keys| keys.is_empty());
+        holds = holds
+            && contenders::blockers(node.key(), ahead, contender.mode).is_ok_and(|keys| keys.is_empty());
         entries.push(LockListEntry {
             key: node.key().clone(),
             state: if holds { LockRole::Holds } else { LockRole::Waits },
@@ -147,8 +148,8 @@ fn is_v3_contender(file: &Node) -> bool {
 /// if the id in that value contains no timestamp.
 fn joined_at(value: &[u8]) -> Option<Timestamp> {
     let id = contender_id(value)?;
-    if id >> 108 != queue::ID_MARKER {
+    if id >> 108 != contenders::ID_MARKER {
         return None;
     }
-    Some(Timestamp::new((id >> 64) as u64 & queue::ID_TIME_MASK))
+    Some(Timestamp::new((id >> 64) as u64 & contenders::ID_TIME_MASK))
 }

@@ -46,7 +46,7 @@
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
 //   Lock ── Election, Job, Worker            Registration ── Announced
-//     │        contenders: one queue of keys, /jobs/reindex/00000000000000000017, … (`queue`)
+//     │        contenders: one queue of keys, /jobs/reindex/00000000000000000017, … (`contenders`)
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
 //                │
@@ -61,6 +61,7 @@
 // - A revert, import or restore never writes or deletes the keys of leases (see `base/node/meaning.rs`).
 
 mod announced;
+mod contenders;
 mod election;
 pub(crate) mod job;
 mod lease;
@@ -68,7 +69,6 @@ pub(crate) mod ledger;
 #[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) mod listing;
 mod lock;
-mod queue;
 mod registration;
 mod renewer;
 mod service;

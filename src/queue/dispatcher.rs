@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::contenders::{ContenderChoice, SharedContenders};
 use super::layout::{Layout, QueueView, SentClaim, StoredTask};
 use super::line::{Decoder, Line, Place};
 use super::matcher::{Call, Matcher};
 use super::returns::Returns;
+use super::shared_contenders::{ContenderChoice, SharedContenders};
 use crate::base::model::ids::Timestamp;
 use crate::base::node::Node;
 use crate::base::os::calls::host_name;

@@ -8,7 +8,7 @@
 //!   claims/00000000000000000017    `1 ATTEMPTS TOKEN`: the latest claim by a worker of 0.11
 //! ```
 //! A claim creates its contender and rewrites the ticket in one write, so the contender is named after the index before the
-//! ticket's. A claim that shares an earlier contender names it in the ticket instead: see `contenders.rs`. A claim counts only
+//! ticket's. A claim that shares an earlier contender names it in the ticket instead: see `shared_contenders.rs`. A claim counts only
 //! while its contender exists, and such a key never returns.
 //!
 //! Each write requires that the ticket is unchanged. That is why a plan from a stale view is safe.

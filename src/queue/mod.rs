@@ -36,7 +36,6 @@
 // - A task is finished, retried or failed only while the contender of its claim exists, and its ticket is as the claim wrote it.
 
 mod claim;
-mod contenders;
 mod dispatcher;
 mod layout;
 mod line;
@@ -46,6 +45,7 @@ mod operator;
 mod push;
 mod races;
 mod returns;
+mod shared_contenders;
 #[cfg(test)]
 mod tests;
 mod worker;

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
-use super::contenders::{ContenderChoice, SharedContenders};
 use super::layout::{self, Step};
 use super::line::Place;
 use super::listing::Listing;
 use super::matcher::{CLAIMS_IN_FLIGHT_MAX, Call, Matcher};
-use super::worker::Contender;
+use super::shared_contenders::{ContenderChoice, SharedContenders};
+use super::worker::ClaimContender;
 use super::*;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::random::Random;
@@ -107,7 +107,7 @@ enum WriteKind {
         process: usize,
         call: Call,
         place: Place,
-        contender: Contender,
+        contender: ClaimContender,
         is_shared: bool,
         undo: Transaction,
     },
@@ -289,8 +289,8 @@ impl Model {
                 };
                 let is_shared = choice.is_shared();
                 let contender = match choice {
-                    ContenderChoice::Shared(lock) => Contender::Shared { lock, claim: call.number },
-                    _ => Contender::New(Worker::new(&self.store, &layout.workers, TTL, "").unwrap()),
+                    ContenderChoice::Shared(lock) => ClaimContender::Shared { lock, claim: call.number },
+                    _ => ClaimContender::New(Worker::new(&self.store, &layout.workers, TTL, "").unwrap()),
                 };
                 let (write, sent) = layout.claim(&view, &task, contender.claim(ticket)).unwrap();
                 let undo = sent.undo();
@@ -418,7 +418,7 @@ impl Model {
     fn apply(&mut self, position: usize) {
         let Write { task: number, planned, transaction, kind } = self.in_flight.remove(position);
         if let WriteKind::Claim { process, call, place, contender, is_shared, undo } = kind {
-            let (store, is_new) = (self.store.clone(), matches!(contender, Contender::New(_)));
+            let (store, is_new) = (self.store.clone(), matches!(contender, ClaimContender::New(_)));
             let lock = Waiter::new(async move { contender.write(&store, transaction).await }).wait();
             let Process { matcher, reserved, .. } = &mut self.processes[process];
             assert!(matcher.unreserve(place, call) && reserved.remove(&place));

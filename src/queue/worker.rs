@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use super::Queue;
 use super::claim::Claim;
-use super::contenders::ContenderChoice;
 use super::dispatcher::{Dispatcher, Reserved};
 use super::layout::{QueueView, SentClaim, Step, StoredTask};
 use super::matcher::Call;
+use super::shared_contenders::ContenderChoice;
 use crate::base::node::ticket::Ticket;
 use crate::engine::SubmitMode;
 use crate::error::{Error, ErrorKind};
@@ -107,13 +107,13 @@ struct Search<T> {
 
 /// What a call does with the task that it has reserved.
 enum Plan<T> {
-    Claim { value: T, contender: Contender, write: Transaction, sent: SentClaim },
+    Claim { value: T, contender: ClaimContender, write: Transaction, sent: SentClaim },
     SetAside(Transaction),
     Refuse(Error),
 }
 
 /// The contender that will keep a claim alive.
-pub(super) enum Contender {
+pub(super) enum ClaimContender {
     New(Worker),
     /// The number `claim` tells the claims of this contender apart.
     Shared {
@@ -122,7 +122,7 @@ pub(super) enum Contender {
     },
 }
 
-impl Contender {
+impl ClaimContender {
     /// Returns `ticket` as the claim stores it.
     pub(super) fn claim<'a>(&self, ticket: Ticket<'a>) -> Ticket<'a> {
         match self {
@@ -195,9 +195,9 @@ impl<T> Search<T> {
         };
         let contender = match &reserved.contender {
             ContenderChoice::Shared(lock) => {
-                Contender::Shared { lock: Arc::clone(lock), claim: dispatcher.next_number() }
+                ClaimContender::Shared { lock: Arc::clone(lock), claim: dispatcher.next_number() }
             }
-            ContenderChoice::Own | ContenderChoice::NewShared => Contender::New(Worker::new(
+            ContenderChoice::Own | ContenderChoice::NewShared => ClaimContender::New(Worker::new(
                 queue.store(),
                 &layout.workers,
                 queue.claim_ttl,
@@ -243,7 +243,7 @@ impl<T> Search<T> {
         }
 
         let result = contender.write(self.queue.store(), write).await;
-        if let Contender::Shared { lock, .. } = &contender
+        if let ClaimContender::Shared { lock, .. } = &contender
             && (matches!(&result, Err(Error::CompareFailed { key, .. }) if key == lock.key())
                 || !lock.is_held())
         {

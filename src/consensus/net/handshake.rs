@@ -4,17 +4,17 @@
 //!   dialler ──► Hello                  its identity, the member that it dials, the purpose
 //!           ◄── Challenge              the chosen version and the acceptor's identity, or a refusal
 //!           ──► Proof                  proof that the dialler knows the secret
-//!           ◄── Verdict                proof that the acceptor knows it, or a refusal
+//!           ◄── Conclusion             proof that the acceptor knows it, or a refusal
 //!
 //!   hello      │ magic 8 │ version min u16 │ max u16 │ purpose u8 │ secret u8 │ zeros 2 │ cluster u128 │
 //!              │ from u64 │ to u64 │ boot u64 │ session u64 │ nonce 32 │ zeros 28 │ crc32 u32 │
 //!   challenge  │ magic 8 │ version min u16 │ max u16 │ version u16 │ refusal u8 │ secret u8 │ cluster u128 │
 //!              │ from u64 │ to u64 │ boot u64 │ session u64 │ nonce 32 │ zeros 28 │ crc32 u32 │
 //!   proof      │ magic 8 │ proof 32 │ zeros 4 │ crc32 u32 │
-//!   verdict    │ magic 8 │ proof 32 │ refusal u8 │ zeros 3 │ crc32 u32 │
+//!   conclusion │ magic 8 │ proof 32 │ refusal u8 │ zeros 3 │ crc32 u32 │
 //! ```
 //! The dialler is the side that opens the connection, and the acceptor is the other side. Hello and challenge
-//! are 128 bytes long, proof and verdict 48.
+//! are 128 bytes long, proof and conclusion 48.
 //!
 //! All integers are little-endian, and the checksum covers the bytes before it. These layouts are the same in
 //! all versions of the protocol. The dialler sends its proof first, so that an unauthenticated dialler
@@ -37,7 +37,7 @@ pub const VERSION_MAX: u16 = 10;
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;
 
-/// The encoded length of a [`Proof`] or a [`Verdict`], the last two messages of a handshake.
+/// The encoded length of a [`Proof`] or a [`Conclusion`], the last two messages of a handshake.
 pub const CLOSING_BYTES: usize = 48;
 
 /// Length of the random number that each side adds to a handshake.
@@ -251,7 +251,7 @@ impl Proof {
 /// The last message of a handshake, in which the acceptor either authenticates itself or refuses the
 /// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct Conclusion {
     /// Proof that the acceptor knows the cluster secret. All zeros if no secret is configured, or if the
     /// connection is refused.
     pub proof: [u8; PROOF_BYTES],
@@ -259,7 +259,7 @@ pub struct Verdict {
     pub refusal: Option<Refusal>,
 }
 
-impl Verdict {
+impl Conclusion {
     /// Encodes the message.
     #[must_use]
     pub fn encode(&self) -> [u8; CLOSING_BYTES] {

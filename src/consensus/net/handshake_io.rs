@@ -8,8 +8,8 @@ use super::config::LocalIdentity;
 use super::connection::{Connection, TLS_HANDSHAKE, tls_failure};
 use super::error::{NetError, Refusal, RefusedConnection};
 use super::handshake::{
-    CLOSING_BYTES, Challenge, GREETING_BYTES, Hello, InvalidHandshake, NONCE_BYTES, Proof, Purpose,
-    VERSION_MAX, VERSION_MIN, Verdict,
+    CLOSING_BYTES, Challenge, Conclusion, GREETING_BYTES, Hello, InvalidHandshake, NONCE_BYTES, Proof,
+    Purpose, VERSION_MAX, VERSION_MIN,
 };
 use super::peer::SessionOrder;
 use super::secret::{FrameMac, HandshakeSide, Secret, Transcript};
@@ -281,11 +281,11 @@ pub(super) fn dial(
     let transcript =
         Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
     socket.write(&Proof { proof: transcript.proof(HandshakeSide::Dialler) }.encode())?;
-    let verdict = Verdict::decode(&socket.read::<CLOSING_BYTES>()?)?;
-    if let Some(refusal) = verdict.refusal {
+    let conclusion = Conclusion::decode(&socket.read::<CLOSING_BYTES>()?)?;
+    if let Some(refusal) = conclusion.refusal {
         return Err(HandshakeError::RefusedByPeer(refusal));
     }
-    if !transcript.is_proof(HandshakeSide::Acceptor, verdict.proof) {
+    if !transcript.is_proof(HandshakeSide::Acceptor, conclusion.proof) {
         return Err(HandshakeError::RefusedLocally(Refusal::SecretDiffers));
     }
     Ok(result_of(&transcript, HandshakeSide::Dialler, &hello, &challenge))
@@ -364,19 +364,19 @@ pub(super) fn accept(
     let transcript =
         Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
     let proved = transcript.with_proved_secret(proof.proof).ok_or(Refusal::SecretDiffers);
-    let verdict = proved.and_then(|transcript| {
+    let conclusion = proved.and_then(|transcript| {
         let handshake = result_of(&transcript, HandshakeSide::Acceptor, &hello, &challenge);
         admit(&handshake).map(|()| (handshake, transcript))
     });
-    match verdict {
+    match conclusion {
         Ok((handshake, transcript)) => {
             socket.write(
-                &Verdict { proof: transcript.proof(HandshakeSide::Acceptor), refusal: None }.encode(),
+                &Conclusion { proof: transcript.proof(HandshakeSide::Acceptor), refusal: None }.encode(),
             )?;
             Ok(handshake)
         }
         Err(refusal) => {
-            socket.write(&Verdict { proof: [0; 32], refusal: Some(refusal) }.encode())?;
+            socket.write(&Conclusion { proof: [0; 32], refusal: Some(refusal) }.encode())?;
             Err(HandshakeError::RefusedLocally(refusal))
         }
     }

@@ -24,7 +24,7 @@
 //!         ◄─ Connected, Messages, Disconnected ─────┴─ reader ◄──────────┘
 //!         ◄─ Join                                      bulk messages: a connection for each direction
 //!
-//!   connection │ handshake: hello, challenge, proof, verdict │ frame │ frame │ …   see `handshake`, `frame`
+//!   connection │ handshake: hello, challenge, proof, conclusion │ frame │ frame │ …   see `handshake`, `frame`
 //! ```
 //! One connection serves both directions, no matter which member opened it. It is therefore enough if one of
 //! the two knows the other's address. For example, a member that was offline can talk to members that were
@@ -117,8 +117,8 @@ pub use stats::{PeerStats, RejectedConnections, Rejection, Stats};
 pub mod wire {
     pub use crate::consensus::net::frame::{Decoded, Decoder, Encoder, FrameError, HEADER_BYTES, Kind, Span};
     pub use crate::consensus::net::handshake::{
-        CLOSING_BYTES, Challenge, GREETING_BYTES, Hello, InvalidHandshake, NONCE_BYTES, Proof, Purpose,
-        VERSION_MAX, VERSION_MIN, Verdict,
+        CLOSING_BYTES, Challenge, Conclusion, GREETING_BYTES, Hello, InvalidHandshake, NONCE_BYTES, Proof,
+        Purpose, VERSION_MAX, VERSION_MIN,
     };
     pub use crate::consensus::net::secret::FrameMac;
 }

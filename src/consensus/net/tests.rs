@@ -6,7 +6,7 @@
 use super::error::Refusal;
 use super::frame::{Decoder, Encoder, FrameError, HEADER_BYTES, Kind, Span, header_of};
 use super::handshake::{
-    Challenge, Hello, InvalidHandshake, Proof, Purpose, VERSION_MAX, VERSION_MIN, Verdict,
+    Challenge, Conclusion, Hello, InvalidHandshake, Proof, Purpose, VERSION_MAX, VERSION_MIN,
 };
 use super::secret::{FrameMac, HandshakeSide, Secret, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
@@ -88,16 +88,18 @@ fn handshake_golden_bytes() {
     assert_eq!(hex(&proof.encode()), without_whitespace(pinned));
     assert_eq!(Proof::decode(&proof.encode()), Ok(proof));
 
-    let verdict =
-        Verdict { proof: transcript(|transcript| transcript.proof(HandshakeSide::Acceptor)), refusal: None };
+    let conclusion = Conclusion {
+        proof: transcript(|transcript| transcript.proof(HandshakeSide::Acceptor)),
+        refusal: None,
+    };
     let pinned =
         "5350494e50454552 07c688273f41c8eab54a11d7d27dd5873b7955f2bdd92b272fe587d70c5a0e32 00000000 ae0dc1d4";
-    assert_eq!(hex(&verdict.encode()), without_whitespace(pinned));
-    assert_eq!(Verdict::decode(&verdict.encode()), Ok(verdict));
+    assert_eq!(hex(&conclusion.encode()), without_whitespace(pinned));
+    assert_eq!(Conclusion::decode(&conclusion.encode()), Ok(conclusion));
     for (number, refusal) in (1..).zip(Refusal::ALL) {
-        let verdict = Verdict { proof: [0; 32], refusal: Some(refusal) };
-        assert_eq!(verdict.encode()[40], number, "{refusal:?}");
-        assert_eq!(Verdict::decode(&verdict.encode()), Ok(verdict));
+        let conclusion = Conclusion { proof: [0; 32], refusal: Some(refusal) };
+        assert_eq!(conclusion.encode()[40], number, "{refusal:?}");
+        assert_eq!(Conclusion::decode(&conclusion.encode()), Ok(conclusion));
     }
 }
 
@@ -127,7 +129,7 @@ fn a_handshake_message_with_any_flipped_bit_is_invalid() {
     let hello = hello().encode();
     let challenge = challenge().encode();
     let proof = Proof { proof: [1; 32] }.encode();
-    let verdict = Verdict { proof: [1; 32], refusal: None }.encode();
+    let conclusion = Conclusion { proof: [1; 32], refusal: None }.encode();
     for bit in 0..8 * hello.len() {
         let flip = |bytes: &mut [u8]| bytes[bit / 8] ^= 1 << (bit % 8);
         let mut flipped_hello = hello;
@@ -137,10 +139,12 @@ fn a_handshake_message_with_any_flipped_bit_is_invalid() {
         assert!(Hello::decode(&flipped_hello).is_err() && Challenge::decode(&flipped_challenge).is_err());
         if bit < 8 * proof.len() {
             let mut flipped_proof = proof;
-            let mut flipped_verdict = verdict;
+            let mut flipped_conclusion = conclusion;
             flip(&mut flipped_proof);
-            flip(&mut flipped_verdict);
-            assert!(Proof::decode(&flipped_proof).is_err() && Verdict::decode(&flipped_verdict).is_err());
+            flip(&mut flipped_conclusion);
+            assert!(
+                Proof::decode(&flipped_proof).is_err() && Conclusion::decode(&flipped_conclusion).is_err()
+            );
         }
     }
     assert_eq!(Hello::decode(&[0; 128]), Err(InvalidHandshake("not the protocol of cluster members")));

@@ -20,7 +20,7 @@ use crate::base::node::Node;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::engine::{Clock, TimerHandle};
 use crate::error::{Error, ErrorKind, Loss, explain};
-use crate::locks::{Lock, queue, service};
+use crate::locks::{Lock, contenders, service};
 use crate::state::tree::{AttributedTransaction, Role};
 use crate::state::watch::Watch;
 use crate::store::{Transaction, Waiter, block_on};
@@ -214,7 +214,7 @@ impl JobDriver {
         let store = &self.job.store;
         let view = store.latest().await?;
         if !self.has_checked_directory {
-            queue::check(&view, &self.job.key)?;
+            contenders::check(&view, &self.job.key)?;
             self.has_checked_directory = true;
         }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 pub use schedule::Schedule;
 
-use super::{Lock, TTL_DEFAULT, queue};
+use super::{Lock, TTL_DEFAULT, contenders};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::problem::notices;
@@ -95,10 +95,10 @@ impl Job {
             return Err(Error::InvalidLock { key: Some(key), reason });
         }
         store.engine().check_mirrored(&key)?;
-        queue::check(&store.view(), &key)?;
+        contenders::check(&store.view(), &key)?;
 
         // Build a write and discard it, only to check the key against the store's limits.
-        let record_key = key.join(queue::JOB_RECORD_NAME)?;
+        let record_key = key.join(contenders::JOB_RECORD_NAME)?;
         store.txn().put(&key, |put| put.in_order()).into_command()?;
 
         let (_, skipped_before) = store.engine().now_and_skipped();

@@ -50,7 +50,7 @@
 //! | `apply` | running committed commands, and publishing their changes |
 //! | `state_machine`, `tree_lock` | the state that other threads read, and how a mirror updates it without Raft |
 //! | `versions` | the content of a followed directory after each command |
-//! | `admission` | delaying or refusing writes when the log or the disk is full |
+//! | `backpressure` | delaying or refusing writes when the log or the disk is full |
 //! | `log_space` | the log's size limits, and which members have space |
 //! | `stalls` | explaining why writes make no progress |
 //! | `snapshots`, `snapshot_content` | taking, sending, receiving and installing snapshots, and their format |
@@ -70,9 +70,9 @@
 //! `invariants` checks the first three after each step, except that no response is missing. The simulator checks that,
 //! and the last one.
 
-mod admission;
 mod apply;
 mod background;
+mod backpressure;
 mod clock;
 #[cfg(feature = "testing")]
 mod inspection;
@@ -364,10 +364,10 @@ pub struct Replica {
     open_requests: invariants::OpenRequests,
     snapshots: snapshots::Snapshots,
     early_snapshots: snapshots::EarlySnapshots,
-    blocked: admission::BlockedProposals,
+    blocked: backpressure::BlockedProposals,
     /// The leader's entry that did not fit into this member's log. Until the entry fits, the leader is told
     /// to send no entries.
-    missing: Option<admission::MissingEntry>,
+    missing: Option<backpressure::MissingEntry>,
     space_monitor: log_space::SpaceMonitor,
     /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are
     /// left out.

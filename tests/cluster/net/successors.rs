@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::quick_and_long;
 use spinney::internals::net::Rejection::Refused;
 use spinney::internals::net::wire::{
-    CLOSING_BYTES, Challenge, Decoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Verdict,
+    CLOSING_BYTES, Challenge, Conclusion, Decoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof,
 };
 use spinney::internals::net::{NetConfig, Priority, Refusal};
 
@@ -34,9 +34,9 @@ impl FakePeer {
         socket.read_exact(&mut challenge).unwrap();
         assert_eq!(Challenge::decode(&challenge).unwrap().session, session);
         socket.write_all(&Proof { proof: [0; 32] }.encode()).unwrap();
-        let mut verdict = [0; CLOSING_BYTES];
-        socket.read_exact(&mut verdict).unwrap();
-        match Verdict::decode(&verdict).unwrap().refusal {
+        let mut conclusion = [0; CLOSING_BYTES];
+        socket.read_exact(&mut conclusion).unwrap();
+        match Conclusion::decode(&conclusion).unwrap().refusal {
             Some(refusal) => Err(refusal),
             None => {
                 let decoder = Decoder::new(FrameMac::Crc, &[Kind::Urgent, Kind::Ping], 1000);

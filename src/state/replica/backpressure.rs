@@ -1,4 +1,4 @@
-//! Admission control: which writes the replica accepts, delays or refuses when the log or the disk is full.
+//! Backpressure: which writes the replica accepts, delays or refuses when the log or the disk is full.
 //!
 //! Log segments and snapshots are prepared on other threads, and a member of a cluster never waits for them
 //! during a step. If such work is about to provide space, a proposal is *blocked*: it waits in a queue. If no
