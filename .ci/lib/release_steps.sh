@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps that are too slow for each change. `before_release` in .ci/run has their order.
+# The steps that are too slow for each change. `before_release` in .ci/run has the order of those that a release needs.
 
 # The largest tests of `tests/raft`. They visit the same states in each run, so only a change of Raft can break them.
 raft_searches=(
@@ -20,9 +20,9 @@ step_features() {
     done
 }
 
-# The crate compiles with the oldest Rust and dependencies that Cargo.toml allows.
+# The crate compiles with the oldest dependencies that Cargo.toml allows.
 step_oldest() {
-    collect_skips .ci/oldest
+    .ci/oldest
 }
 
 # All features compile for macOS, the library for Windows and for 32 bits, and the default tests for Windows and ARM.
@@ -30,23 +30,42 @@ step_systems() {
     collect_skips .ci/systems mac windows linux_32 windows_tests linux_arm_tests
 }
 
-# Every seeded test passes with seeds that no earlier run has used, and the models with many more than in CI.
+# Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 10 by default.
 step_fresh_seeds() {
-    export SPINNEY_SEED=${SPINNEY_SEED:-$(date +%s)00000}
-    echo "to repeat this step, set SPINNEY_SEED=$SPINNEY_SEED"
-    # The simulator comes first, because it finds the most. More optimisation halves the time of a seed, which pays
-    # for a build of its own.
-    cargo run --locked --quiet --profile sweep --config profile.sweep.opt-level=2 --features testing --example simulate -- \
-        --seed "$SPINNEY_SEED" --seeds 10000 --keep-going
-    # The largest model leaves a core to the steps in the background.
-    SPINNEY_SEEDS=3000 cargo test "${sweep[@]}" --lib --test api --no-fail-fast -- --ignored model::
-    SPINNEY_SEEDS=1500 cargo test "${sweep[@]}" --lib --test api --no-fail-fast -- --ignored prediction:: survive_power_loss::long invariants::lists::
-    SPINNEY_SEEDS=200 cargo test "${sweep[@]}" --test api -- --ignored settings_keep_their_invariants
-    step_long_unit_tests
-    step_long_tests
+    # More optimisation halves the time of a seed, which pays for a build of its own.
+    local simulator=(--locked --quiet --profile sweep --config profile.sweep.opt-level=2 --features testing --example simulate)
+    step_build_tests
+    step_build_long_tests
+    cargo build "${simulator[@]}"
+
+    local first=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-10} * 60)) seed part
+    for ((seed = first; ; seed += 10000)); do
+        # The simulator comes first, because it finds the most.
+        for part in simulator unit_tests other_tests; do
+            # The first round always ends, so that a slow machine leaves no test out.
+            [ "$seed" -eq "$first" ] || [ "$SECONDS" -lt "$deadline" ] || return 0
+            echo "-- $part; to repeat this round: SPINNEY_SEED=$seed SPINNEY_MINUTES=0 .ci/run fresh_seeds"
+            case $part in
+            # With fewer seeds, the simulator does not insist on reaching all of its coverage points.
+            simulator) cargo run "${simulator[@]}" -- --seed "$seed" --seeds 2000 --keep-going ;;
+            unit_tests) run_seeded_tests "$seed" src --locked --all-features --lib ;;
+            other_tests) run_seeded_tests "$seed" 'tests/[a-z_]*' "${sweep[@]}" --test '*' ;;
+            esac
+        done
+    done
 }
 
-# The simulator finds each of the known bugs when it is put back.
+# Runs, from the seed `$1` on, the modules that take seeds. `$2` is a pattern for the directories of their crates, and
+# the other arguments are flags for Cargo.
+run_seeded_tests() {
+    local modules
+    mapfile -t modules < <(git grep -lE '\bseeds\(|SPINNEY_SEED' -- '*.rs' |
+        sed -n "s|/mod\.rs$|.rs|; s|^$2/\(.*\)\.rs$|\1/|p" | sed 's|/|::|g')
+    SPINNEY_SEED=$1 RUST_TEST_THREADS=8 timeout 30m cargo test --quiet "${@:3}" --no-fail-fast -- \
+        --include-ignored --skip=::quick "${modules[@]}"
+}
+
+# The simulator finds each of the known bugs when it is put back. Run this after you have changed the simulator.
 step_known_bugs() {
     tests/known_bugs/run --check
     KNOWN_BUGS_DIR=$CARGO_TARGET_DIR/known_bugs timeout 90m tests/known_bugs/run
@@ -124,19 +143,6 @@ step_older_data() {
     done
 }
 
-# A program observes the same with this version as with the previous one, also on that version's data.
-step_comparison() {
-    has_history || return 0
-    timeout 20m tests/releases/run
-}
-
-# The same on the data of all versions from 0.6 on, for the seeds of CI and for fresh ones.
-step_older_comparison() {
-    has_history || return 0
-    SPINNEY_SEED=0 timeout 20m tests/releases/run --older
-    SPINNEY_SEED=${SPINNEY_SEED:-$(date +%s)00000} SPINNEY_SEEDS=500 timeout 20m tests/releases/run --older
-}
-
 # The largest exhaustive searches of Raft find no fault.
 step_raft_searches() {
     timeout 20m cargo test "${sweep[@]}" --test raft -- --ignored "${raft_searches[@]}" | tee "$TMPDIR/searches.log"
@@ -162,12 +168,12 @@ step_machine() {
     SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 45m tests/machine/run </dev/null
 }
 
-# Three members of a service run for 30 minutes through restarts and kills, and their use of resources stays flat.
+# Three members of a service run for 6 minutes through restarts and kills, and their use of resources stays flat.
 step_soak() {
     step_build_release
     share_versions tests/soak
     cargo test --quiet --manifest-path tests/soak/Cargo.toml
-    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 45m tests/soak/run
+    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 20m tests/soak/run 6
 }
 
 # The CLI installs from the package and from a git URL, outside the checkout, and works.

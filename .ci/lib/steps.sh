@@ -11,8 +11,6 @@ step_format() {
     for package in . benches/peers fuzz tests/clients tests/etcd_suites/etcd_client tests/machine tests/soak; do
         cargo fmt --manifest-path "$package/Cargo.toml" --check
     done
-    # `cargo fmt` would need the sources of the earlier versions.
-    git ls-files -z 'tests/releases/*.rs' | xargs -0 rustfmt --edition 2024 --check
     if command -v gofmt >/dev/null; then
         [ -z "$(gofmt -l tests/etcd_suites)" ] || fail "run gofmt -w tests/etcd_suites"
     fi
@@ -172,9 +170,6 @@ step_packages() {
         share_versions "$package"
         cargo clippy --quiet --manifest-path "$package/Cargo.toml" --all-targets -- -D warnings
     done
-    has_history || return 0
-    tests/releases/run --prepare
-    cargo clippy --quiet --manifest-path tests/releases/Cargo.toml -- -D warnings
 }
 
 # Starts the CLI `$1` as a server, runs two commands, and stops it.

@@ -19,7 +19,6 @@ fn pages() -> Vec<PathBuf> {
         "benches/README.md",
         "src/http/ui/README.md",
         "tests/README.md",
-        "tests/releases/README.md",
     ]
     .map(|page| root().join(page))
     .to_vec();

@@ -1,6 +1,6 @@
 //! Stored variants keep the values that version 0.6 or 0.7 has given them.
 //!
-//! These tests imitate the earlier runs. `tests/releases` runs the real versions.
+//! These tests imitate the earlier runs.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
