@@ -134,13 +134,10 @@ step_page() {
     SPINNEY_PROGRAM=$built/spinney timeout 20m npm --prefix tests/ui test
 }
 
-# The data of all releases before the previous one opens whole, and their members are refused with advice.
-step_older_data() {
+# Members of the release before the previous one are refused with advice, and following that advice loses nothing.
+step_refusal() {
     has_history || return 0
-    local version
-    for version in "${earlier_versions[@]:0:${#earlier_versions[@]}-1}"; do
-        test_with_version "$version" "$stored_data_tests" "$refusal_tests"
-    done
+    test_with_version "${earlier_versions[-2]}" "$refusal_tests"
 }
 
 # The largest exhaustive searches of Raft find no fault.

@@ -95,7 +95,7 @@ step_long_tests() {
     { [ -x /usr/sbin/nginx ] && command -v curl >/dev/null; } || apt_install nginx curl ||
         skip "nginx is not installed, so examples/nginx is not tested"
     # Each test `NAME::quick` is a part of `NAME::long`.
-    local skipped=(::quick "$stored_data_tests" "$refusal_tests" "${rolling_tests[@]}" "${raft_searches[@]}")
+    local skipped=(::quick "$refusal_tests" "${rolling_tests[@]}" "${raft_searches[@]}")
     # Faults and deadlines need CPU time, so fewer run at a time than of the quick ones.
     RUST_TEST_THREADS=8 timeout 40m cargo test "${sweep[@]}" --test '*' ${keep_going:+--no-fail-fast} -- \
         --include-ignored "${skipped[@]/#/--skip=}"
@@ -107,10 +107,10 @@ step_build_previous() {
     build_version "${earlier_versions[-1]}"
 }
 
-# The data of the previous version opens whole, and its clusters and services are upgraded while clients write.
+# Clusters and services of the previous version are upgraded while clients write.
 step_upgrades() {
     has_history || return 0
-    test_with_version "${earlier_versions[-1]}" "$stored_data_tests" "${rolling_tests[@]}"
+    test_with_version "${earlier_versions[-1]}" "${rolling_tests[@]}"
 }
 
 # The examples run.

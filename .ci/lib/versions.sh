@@ -1,15 +1,14 @@
 # shellcheck shell=bash
 # The earlier versions, and how the steps build and test them.
 
-# All releases, each with its commit. Add each release. The last is the previous one.
+# All releases, each with its commit. Add each release, and run .ci/record for it. The last is the previous one.
 earlier_versions=(
     0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c
     0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1 0.10:2f4e8110 0.11:a7ffbc64
 )
 
-# Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM. These run with every release:
-stored_data_tests=processes::upgrades::stopped::
-# These run with the releases whose members cannot share a cluster with this version:
+# Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM. These run with the release before the previous one,
+# which is the newest whose members cannot share a cluster with this version:
 refusal_tests=processes::upgrades::refusal::
 # These run with the previous release:
 rolling_tests=(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use spinney::Store;
 
@@ -17,26 +18,34 @@ use crate::support::wait_until;
 
 pub(super) const ROOT: &str = "root:secret";
 
-/// No key or lease with this TTL expires during a test.
-const TTL_SECONDS: u64 = 3_600;
+/// A century, so that no key or lease with this TTL expires in a fixture.
+const TTL_SECONDS: u64 = 100 * 365 * 24 * 3_600;
 
 /// What a server responds, by request.
 pub(super) type Reading = BTreeMap<String, Value>;
 
+/// Fixtures contain this type as JSON, so a new field needs a default.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Content {
-    /// The release whose features are used.
-    old: OldRelease,
+    /// The release whose features are used: 11 for version 0.11.
+    minor: u32,
+    /// The programs of that release, which a fixture lacks.
+    #[serde(skip)]
+    old: Option<OldRelease>,
     batches: Vec<Batch>,
 }
 
 /// The writes of one call of [`Content::write`].
+#[derive(Serialize, Deserialize)]
 struct Batch {
     /// The name of its directory below `/data`, of its role and of its user.
-    name: &'static str,
+    name: String,
     first_index: u64,
     lease: usize,
     /// A v3 revision at which its keys had other values.
     past_revision: Value,
+    /// The directories of its shops.
+    shops: Vec<String>,
 }
 
 impl Content {
@@ -52,32 +61,41 @@ impl Content {
         }
         succeed(first, None, "PUT", "/v2/auth/enable", "");
 
-        let mut content = Self::empty(old);
+        let mut content = Self { minor: old.minor, old: Some(old.clone()), batches: Vec::new() };
         content.write(first, "snapshot");
-        force_snapshot(old, servers);
+        // The log of 0.1 always holds 64 MiB.
+        if old.minor >= 2 {
+            force_snapshot(servers)
+        } else {
+            fill_until_snapshot(servers, 1_000_000)
+        }
         content.write(first, "log");
         content
     }
 
-    pub(super) fn empty(old: &OldRelease) -> Self {
-        Self { old: old.clone(), batches: Vec::new() }
-    }
-
     /// Writes a batch with each kind of write that the release has, and returns the index of the first write.
-    pub(super) fn write(&mut self, server: SocketAddr, name: &'static str) -> u64 {
+    pub(super) fn write(&mut self, server: SocketAddr, name: &str) -> u64 {
         let first_index = self.write_keys(server, name);
         write_user(server, name);
         let lease = first_index as usize;
-        let past_revision = if self.old.minor >= 3 { write_v3(server, name, lease) } else { Value::Null };
-        if self.old.minor >= 10 {
+        let past_revision = if self.minor >= 3 { write_v3(server, name, lease) } else { Value::Null };
+        if self.minor >= 10 {
             update_expiring_entry(server, name);
         }
-        if self.old.minor >= 11 {
-            write_shop(Some(&self.old), server, &format!("/data/{name}/old_shop"));
-            write_shop(None, server, &format!("/data/{name}/new_shop"));
-        }
-        self.batches.push(Batch { name, first_index, lease, past_revision });
+        let shops = if self.minor >= 11 { self.write_shops(server, name) } else { Vec::new() };
+        self.batches.push(Batch { name: name.to_owned(), first_index, lease, past_revision, shops });
         first_index
+    }
+
+    /// Writes a shop through a mirror of each version that is at hand, and returns their directories.
+    fn write_shops(&self, server: SocketAddr, name: &str) -> Vec<String> {
+        let old = self.old.as_ref().map(|old| (Some(old), "old_shop"));
+        let write = |(release, shop)| {
+            let dir = format!("/data/{name}/{shop}");
+            write_shop(release, server, &dir);
+            dir
+        };
+        old.into_iter().chain([(None, "new_shop")]).map(write).collect()
     }
 
     fn write_keys(&self, server: SocketAddr, name: &str) -> u64 {
@@ -109,10 +127,12 @@ impl Content {
         send("PUT", "sessions", &format!("dir=true&ttl={TTL_SECONDS}"));
         send("PUT", "sessions/key", "value=1");
         send("PUT", "expired", "value=1&ttl=1");
+        // Polling for the whole second would cost more CPU time than all other writes.
+        std::thread::sleep(Duration::from_secs(1));
         let expired = format!("/v2/keys{dir}/expired?quorum=true");
         wait_until("a key expires", || request(server, None, "GET", &expired, "").head.status == 404);
 
-        let bytes = if self.old.minor >= 3 {
+        let bytes = if self.minor >= 3 {
             ("base64", STANDARD.encode([0xff, 0, 0x80]))
         } else {
             ("value", "text".to_owned())
@@ -125,10 +145,10 @@ impl Content {
             ],
         });
         succeed(server, None, "POST", "/spinney/v1/txn", &transaction.to_string());
-        if self.old.minor >= 2 {
+        if self.minor >= 2 {
             succeed(server, None, "POST", &format!("/spinney/v1/revert{dir}/text?index={first_index}"), "");
         }
-        if self.old.minor >= 3 {
+        if self.minor >= 3 {
             succeed(server, Some(ROOT), "PUT", &format!("/v2/keys{dir}/noted"), "value=1&note=the+reason");
         }
         first_index
@@ -141,7 +161,7 @@ impl Content {
             reading.insert(format!("{target} {body}"), stable(succeed(server, user, method, target, body)));
         };
 
-        for Batch { name, lease, .. } in &self.batches {
+        for Batch { name, lease, shops, .. } in &self.batches {
             let user = format!("{name}:password");
             read(None, "GET", &format!("/v2/keys/data/{name}?recursive=true&sorted=true&quorum=true"), "");
             read(None, "GET", &format!("/v2/keys/data/{name}/_hidden"), "");
@@ -149,10 +169,8 @@ impl Content {
             read(Some(ROOT), "GET", &format!("/v2/auth/users/{name}"), "");
             read(Some(ROOT), "GET", &format!("/v2/auth/roles/{name}"), "");
 
-            if self.old.minor >= 11 {
-                for shop in ["old_shop", "new_shop"] {
-                    read(None, "GET", &format!("/v2/keys/data/{name}/{shop}/users/_secrets?sorted=true"), "");
-                }
+            for shop in shops {
+                read(None, "GET", &format!("/v2/keys{shop}/users/_secrets?sorted=true"), "");
             }
 
             // The password and the permissions are in force.
@@ -161,7 +179,7 @@ impl Content {
             assert_eq!(request(server, Some(&user), "PUT", &text, "value=1").head.status, 401);
             assert_eq!(request(server, Some(&format!("{name}:wrong")), "GET", &text, "").head.status, 401);
 
-            if self.old.minor >= 3 {
+            if self.minor >= 3 {
                 read(None, "POST", "/v3/kv/range", &range(&format!("/data/{name}/"), &Value::Null));
                 read(None, "POST", "/v3/kv/range", &range(&format!("{name}-"), &Value::Null));
                 read(None, "POST", "/v3/lease/timetolive", &json!({"ID": lease, "keys": true}).to_string());
@@ -179,17 +197,17 @@ impl Content {
 
         for Batch { name, first_index, past_revision, .. } in &self.batches {
             // The filler of 0.1 is too large for the history.
-            if self.old.minor >= 2 || *name == self.batches.last().unwrap().name {
+            if self.minor >= 2 || *name == self.batches.last().unwrap().name {
                 read(
                     "GET",
                     &format!("/v2/keys/data/{name}?wait=true&recursive=true&waitIndex={first_index}"),
                     "",
                 );
             }
-            if self.old.minor >= 2 {
+            if self.minor >= 2 {
                 read("GET", &format!("/spinney/v1/history/data/{name}?recursive=true"), "");
             }
-            if self.old.minor >= 3 {
+            if self.minor >= 3 {
                 read("GET", &format!("/spinney/v1/history/data/{name}?recursive=true&edits=true"), "");
                 read("POST", "/v3/kv/range", &range(&format!("{name}-"), past_revision));
             }
@@ -218,11 +236,14 @@ fn without_ttls(edits: &Value) -> Value {
     kept.into()
 }
 
-/// Writes until each of `servers` has saved a snapshot with all earlier writes.
-pub(super) fn force_snapshot(old: &OldRelease, servers: &[SocketAddr]) {
-    // The log of 0.1 always holds 64 MiB. The TTL keeps the filler out of the edit history.
-    let form =
-        format!("ttl={TTL_SECONDS}&value={}", "x".repeat(if old.minor >= 2 { 30_000 } else { 1_000_000 }));
+/// Writes until each of `servers`, which run with `LIMITS`, has saved a snapshot with all earlier writes.
+pub(super) fn force_snapshot(servers: &[SocketAddr]) {
+    fill_until_snapshot(servers, 30_000);
+}
+
+fn fill_until_snapshot(servers: &[SocketAddr], value_bytes: usize) {
+    // The TTL keeps the filler out of the edit history.
+    let form = format!("ttl={TTL_SECONDS}&value={}", "x".repeat(value_bytes));
     let fill = || succeed(servers[0], None, "PUT", "/v2/keys/filler", &form);
     let written = metric(servers[0], "spinney_applied_index");
     let is_saved = (0..500).any(|_| {

@@ -1,16 +1,19 @@
 //! Upgrades from the real binaries of earlier releases.
 //!
 //! ```text
-//!   stopped    stop, upgrade, start: the data of every release opens whole
+//!   stopped    stop, upgrade, start: the fixtures of every release open whole
+//!   fixture    the archives in fixtures/, with the data that a release has written and read
+//!   recorder   makes a release write its fixtures
 //!   rolling    one member at a time, from the previous release
 //!   refusal    members of older releases cannot share a cluster with this version
 //!   content    what these tests write and read
 //!   shops      queues, secrets and held keys, which only the library can write
 //!   programs/  small applications, which `.ci/run` also compiles with the library of a release
 //! ```
-//! The steps `upgrades` and `older_data` of `.ci/run` build an [`OldRelease`]. Without one, the tests are skipped.
+//! The steps `upgrades` and `refusal` of `.ci/run` build an [`OldRelease`]. Without one, only `stopped` runs.
 
 mod content;
+mod fixture;
 mod programs {
     #[allow(dead_code, reason = "only earlier releases run it")]
     mod backup;
@@ -19,16 +22,23 @@ mod programs {
     pub(super) mod settings;
     pub(super) mod shop;
 }
+#[cfg(target_os = "linux")]
+mod recorder;
 mod refusal;
 mod rolling;
 mod shops;
 mod stopped;
 
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::cluster::{Cluster, outcome};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::cluster::{Cluster, outcome, url};
 use super::operations::LIMITS;
+use crate::servers::{LONG_TIMEOUTS, Server};
 use crate::support::launcher::clean_command;
 
 /// The release whose CLI is in `SPINNEY_OLD_PROGRAM`. That path ends with the version, as in `old/0.11/spinney`, and
@@ -57,7 +67,7 @@ impl OldRelease {
         clean_command(self.cli.with_file_name(name))
     }
 
-    /// Returns the flags of `serve`, before and after the upgrade. Version 0.1 has no flags for limits.
+    /// Returns the flags of `serve`. Version 0.1 has no flags for limits.
     fn flags(&self) -> &'static [&'static str] {
         if self.minor >= 2 { &LIMITS } else { &[] }
     }
@@ -96,6 +106,32 @@ pub(super) fn records_facts(cluster: &Cluster, member: usize) -> bool {
     put("value=second&ttl=3600&prevValue=first");
     cluster.run(member, &["revert", "/probe", "--to", &index]);
     cluster.value(member, "/probe/offer").unwrap() == "first"
+}
+
+/// Stops a server with `signal`, and returns its directory.
+fn stop(server: Server, signal: &str) -> TempDir {
+    server.signal(signal);
+    let (status, said, directory) = server.wait();
+    assert!(status.success() || signal == "KILL", "{said}");
+    directory
+}
+
+fn client(mut cli: Command, server: SocketAddr) -> Command {
+    cli.args(LONG_TIMEOUTS).args(["--no-sync", "--endpoints", &url(server)]);
+    cli
+}
+
+/// Renders the file `template` in `directory`. Returns whether `cli` has succeeded, and the text of the output file.
+fn render(cli: Command, server: SocketAddr, directory: &Path, reload: &str) -> (bool, String) {
+    let words = ["render", "template", "out", "--reload", reload];
+    let (code, _, err) = outcome(client(cli, server).current_dir(directory).args(words));
+    println!("render: {code:?} {err}");
+    (code == Some(0), std::fs::read_to_string(directory.join("out")).unwrap())
+}
+
+/// Returns the report on the settings in `/app`. A server has no settings of its own, so it reads the stored record.
+fn settings_report(server: &Server) -> Value {
+    content::succeed(server.address(), None, "GET", "/spinney/v1/settings/app", "")
 }
 
 /// Runs a command that must succeed, and returns its stdout.

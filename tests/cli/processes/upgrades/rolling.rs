@@ -182,9 +182,9 @@ fn both_versions_apply_all_writes_and_snapshots_of_the_other() {
         // The others drop the part of the log that the absent member needs, so it gets a snapshot.
         cluster.stop(absent);
         let others = Vec::from_iter(servers.iter().copied().filter(|&server| server != servers[absent]));
-        force_snapshot(&old, &others);
+        force_snapshot(&others);
         let dropped = metric(others[0], "spinney_saved_index");
-        (0..2).for_each(|_| force_snapshot(&old, &others));
+        (0..2).for_each(|_| force_snapshot(&others));
         cluster.start(absent, "new");
         cluster.wait_until_healthy();
         assert_same(&expected, &content.read_state(servers[absent]));

@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use spinney::{Node, Store, TaskState};
 
-use super::content::force_snapshot;
 use super::programs::shop::{self, DIR_VARIABLE, Mail, PASSWORD, URL_VARIABLE, User};
-use super::stopped::{client, restore, stop};
-use super::{OldRelease, succeed};
+use super::{OldRelease, client, succeed};
 use crate::processes::cluster::url;
 use crate::servers::{Server, spinney};
-use crate::support::directory;
 use crate::support::launcher::ignored_test;
 
 /// Fills `dir` through a mirror of `old`, or else of this version.
@@ -28,22 +25,6 @@ fn child() {
     if std::env::var_os(DIR_VARIABLE).is_some() {
         shop::main().unwrap();
     }
-}
-
-/// Calls `check` with three servers of this version, which have read `/shop` from a log, a snapshot and a backup of `old`.
-pub(super) fn with_upgraded_shops(old: &OldRelease, check: impl Fn(&Server)) {
-    let files = directory();
-    let backup = files.path().join("backup");
-    for has_snapshot in [false, true] {
-        let server = Server::serve(old.program("spinney"), directory(), old.flags());
-        write_shop(Some(old), server.address(), "/shop");
-        if has_snapshot {
-            force_snapshot(old, &[server.address()]);
-            succeed(client(old.program("spinney"), server.address()).args(["snapshot", "save"]).arg(&backup));
-        }
-        check(&Server::serve(spinney(), stop(server, "KILL"), old.flags()));
-    }
-    check(&restore(old, &backup));
 }
 
 fn connect(server: &Server) -> Store {

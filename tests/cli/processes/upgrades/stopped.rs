@@ -1,306 +1,250 @@
 //! Stop, upgrade, start: this version reads from directories, backups and caches what the release that wrote them has read.
+//!
+//! Each test takes a [`Fixture`] of all releases that could write it. The argument `step` of a test selects every
+//! n-th release, from the previous one backwards. The quick run only opens and compares, because further writes up to a
+//! snapshot take seconds of CPU time for each store.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::content::{self, Content, ROOT, Reading, assert_same, force_snapshot};
+use super::content::{self, Content, Reading, assert_same, force_snapshot};
+use super::fixture::{CacheReadings, Fixture, SettingsReadings, StoreReadings};
 use super::programs::{cache, settings};
-use super::{OldRelease, shops, start_upgraded, succeed};
-use crate::processes::cluster::{outcome, url};
-use crate::servers::{LONG_TIMEOUTS, Server, spinney};
-use crate::support::{directory, wait_until};
+use super::{render, settings_report, shops, start_upgraded, stop, succeed};
+use crate::processes::cluster::{STEADY_LEADER, url};
+use crate::processes::operations::LIMITS;
+use crate::servers::{Server, spinney};
+use crate::support::{directory, is_long_run, quick_and_long};
 
-/// Stops a server with `signal`, and returns its directory.
-pub(super) fn stop(server: Server, signal: &str) -> TempDir {
-    server.signal(signal);
-    let (status, said, directory) = server.wait();
-    assert!(status.success() || signal == "KILL", "{said}");
-    directory
+/// So many releases are tested at a time, because a test mostly waits for an election or an expiry.
+const RELEASES_AT_A_TIME: usize = 4;
+
+/// Calls `test` with every `step`-th of the releases since 0.`first_minor`: with 11 for version 0.11.
+fn for_releases(first_minor: u32, step: usize, test: impl Fn(u32) + Sync) {
+    let this_minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
+    let releases = Vec::from_iter((first_minor..this_minor).rev().step_by(step));
+    let test = &test;
+    for releases in releases.chunks(RELEASES_AT_A_TIME) {
+        thread::scope(|scope| {
+            for &minor in releases {
+                // The message of a panic names its thread.
+                let thread = thread::Builder::new().name(format!("release 0.{minor}"));
+                thread.spawn_scoped(scope, move || test(minor)).unwrap();
+            }
+        });
+    }
 }
 
-/// Writes to an upgraded store, up to a snapshot. Its indexes must go on from `last_index`.
-fn write_again(old: &OldRelease, content: &mut Content, servers: &[SocketAddr], last_index: u64) {
+/// Starts a server with the directory `data` in `files`.
+fn serve(files: TempDir) -> Server {
+    Server::serve(spinney(), files, &LIMITS)
+}
+
+fn restore(backup: &Path) -> Server {
+    let restored = directory();
+    let data = restored.path().join("data");
+    succeed(spinney().args(["snapshot", "restore"]).arg(backup).arg("--data-dir").arg(data));
+    serve(restored)
+}
+
+/// Writes to an upgraded store, up to a snapshot, and returns its new state. Its indexes must go on from `last_index`,
+/// and the earlier batches must stay as they were.
+fn write_again(content: &mut Content, servers: &[SocketAddr], last_index: u64) -> Reading {
+    let before = content.read_state(servers[0]);
     let first_index = content.write(servers[0], "upgraded");
     assert!(first_index > last_index, "index {first_index} follows {last_index}");
-    force_snapshot(old, servers);
-}
+    force_snapshot(servers);
 
-/// Writes a key, and returns its index.
-fn last_write(server: SocketAddr) -> u64 {
-    content::succeed(server, None, "PUT", "/v2/keys/last", "value=1")["node"]["modifiedIndex"]
-        .as_u64()
-        .unwrap()
-}
-
-#[test]
-#[ignore = "long"]
-fn a_standalone_store_opens_after_a_stop() {
-    upgrade_standalone_store("TERM");
-}
-
-#[test]
-#[ignore = "long"]
-fn a_standalone_store_opens_after_a_kill() {
-    upgrade_standalone_store("KILL");
-}
-
-fn upgrade_standalone_store(signal: &str) {
-    let Some(old) = OldRelease::from_env() else { return };
-    let server = Server::serve(old.program("spinney"), directory(), old.flags());
-    let mut content = Content::create(&old, &[server.address()]);
-    let expected = content.read_all(server.address());
-    let last_index = last_write(server.address());
-
-    let server = Server::serve(spinney(), stop(server, signal), old.flags());
-    assert_same(&expected, &content.read_all(server.address()));
-    check_further_use(&old, &mut content, server, last_index);
+    let after = content.read_state(servers[0]);
+    let mut kept = after.clone();
+    kept.retain(|request, _| before.contains_key(request));
+    assert_same(&before, &kept);
+    after
 }
 
 /// Checks that a standalone store takes writes, and keeps them and the old data in a snapshot of this version.
-fn check_further_use(old: &OldRelease, content: &mut Content, server: Server, last_index: u64) {
-    let before = content.read_state(server.address());
-    write_again(old, content, &[server.address()], last_index);
-    let expected = content.read_state(server.address());
-    assert_kept(&before, &expected);
-
-    let server = Server::serve(spinney(), stop(server, "KILL"), old.flags());
+fn check_further_use(server: Server, StoreReadings { mut content, last_index, .. }: StoreReadings) {
+    if !is_long_run() {
+        return;
+    }
+    let expected = write_again(&mut content, &[server.address()], last_index);
+    let server = serve(stop(server, "KILL"));
     assert_same(&expected, &content.read_state(server.address()));
 }
 
-/// Checks that further batches have left the earlier ones as they were.
-#[track_caller]
-fn assert_kept(before: &Reading, after: &Reading) {
-    let mut after = after.clone();
-    after.retain(|request, _| before.contains_key(request));
-    assert_same(before, &after);
+fn a_standalone_store_opens_after_a_stop(step: usize) {
+    for_releases(1, step, |minor| upgrade_standalone_store(Fixture::unpack(minor, "standalone_stopped")));
 }
 
-#[test]
-#[ignore = "long"]
-fn a_cluster_opens_after_a_stop() {
-    upgrade_cluster("TERM");
+quick_and_long!(a_standalone_store_opens_after_a_stop, usize::MAX, 1);
+
+fn a_standalone_store_opens_after_a_kill(step: usize) {
+    for_releases(1, step, |minor| upgrade_standalone_store(Fixture::unpack(minor, "standalone_killed")));
 }
 
-#[test]
-#[ignore = "long"]
-fn a_cluster_opens_after_a_kill() {
-    upgrade_cluster("KILL");
+quick_and_long!(a_standalone_store_opens_after_a_kill, 1, 1);
+
+fn upgrade_standalone_store(Fixture { files, readings }: Fixture<StoreReadings>) {
+    let server = serve(files);
+    assert_same(&readings.responses[0], &readings.content.read_all(server.address()));
+    check_further_use(server, readings);
 }
 
-fn upgrade_cluster(signal: &str) {
-    let Some(old) = OldRelease::from_env() else { return };
-    let mut cluster = old.cluster(3);
+fn a_cluster_opens_after_a_stop(step: usize) {
+    for_releases(1, step, |minor| upgrade_cluster(Fixture::unpack(minor, "cluster_stopped")));
+}
+
+quick_and_long!(a_cluster_opens_after_a_stop, usize::MAX, 1);
+
+fn a_cluster_opens_after_a_kill(step: usize) {
+    for_releases(1, step, |minor| upgrade_cluster(Fixture::unpack(minor, "cluster_killed")));
+}
+
+quick_and_long!(a_cluster_opens_after_a_kill, usize::MAX, 1);
+
+fn upgrade_cluster(fixture: Fixture<StoreReadings>) {
+    let mut cluster = fixture.cluster(3, &[&LIMITS[..], STEADY_LEADER].concat());
+    let StoreReadings { mut content, responses, members, last_index } = fixture.readings;
     let servers = cluster.addresses();
-    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
-    let mut content = Content::create(&old, &servers);
-    let expected = Vec::from_iter(servers.iter().map(|&server| content.read_all(server)));
-    let members = cluster.listed(0);
-    let last_index = last_write(servers[0]);
-
-    for member in 0..3 {
-        if signal == "KILL" { cluster.kill(member) } else { cluster.stop(member) }
-    }
     start_upgraded(&mut cluster, 0..3);
     for member in 0..3 {
-        assert_same(&expected[member], &content.read_all(servers[member]));
-        assert_eq!(cluster.listed(member), members);
         cluster.wait_until_no_problems(member);
+        assert_same(&responses[member], &content.read_all(servers[member]));
+        assert_eq!(cluster.listed(member), members);
     }
 
-    let before = content.read_state(servers[0]);
-    write_again(&old, &mut content, &servers, last_index);
-    let expected = content.read_state(servers[0]);
-    assert_kept(&before, &expected);
+    if !is_long_run() {
+        return;
+    }
+    let expected = write_again(&mut content, &servers, last_index);
     (0..3).for_each(|member| cluster.kill(member));
     start_upgraded(&mut cluster, 0..3);
     servers.iter().for_each(|&server| assert_same(&expected, &content.read_state(server)));
 }
 
-#[test]
-#[ignore = "long"]
-fn backups_of_a_standalone_store_are_restored() {
-    let Some(old) = OldRelease::from_env() else { return };
-    let server = Server::serve(old.program("spinney"), directory(), old.flags());
-    let mut content = Content::create(&old, &[server.address()]);
-    let expected = content.read_state(server.address());
-    let last_index = last_write(server.address());
-    let original = stop(server, "TERM");
-    let (data, file) = (original.path().join("data"), original.path().join("backup"));
-
-    let copy = directory();
-    let mut backup = old.program("spinney");
-    succeed(
-        backup.args(["backup", "--data-dir"]).arg(&data).arg("--backup-dir").arg(copy.path().join("data")),
-    );
-    assert_restored(&expected, &content.read_state(Server::serve(spinney(), copy, old.flags()).address()));
-
-    succeed(old.program("backup").args([&data, &file]));
-    let server = restore(&old, &file);
-    assert_restored(&expected, &content.read_state(server.address()));
-    check_further_use(&old, &mut content, server, last_index);
+fn backups_of_a_standalone_store_are_restored(step: usize) {
+    for_releases(1, step, |minor| {
+        let Fixture { files, readings } = Fixture::unpack(minor, "standalone_backups");
+        let restored = restore(&files.path().join("backup"));
+        assert_restored(&readings, &serve(files));
+        assert_restored(&readings, &restored);
+        check_further_use(restored, readings);
+    });
 }
 
-#[test]
-#[ignore = "long"]
-fn a_backup_of_a_running_cluster_is_restored() {
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 2) else { return };
-    let cluster = old.cluster(3);
-    let servers = cluster.addresses();
-    let mut content = Content::create(&old, &servers);
-    let expected = content.read_state(servers[0]);
-    let last_index = last_write(servers[0]);
+quick_and_long!(backups_of_a_standalone_store_are_restored, usize::MAX, 1);
 
-    let files = directory();
-    let file = files.path().join("backup");
-    let mut save = client(old.program("spinney"), servers[1]);
-    succeed(save.args(["--username", ROOT, "snapshot", "save"]).arg(&file));
-    drop(cluster);
-
-    let server = restore(&old, &file);
-    assert_restored(&expected, &content.read_state(server.address()));
-    check_further_use(&old, &mut content, server, last_index);
+fn a_backup_of_a_running_cluster_is_restored(step: usize) {
+    for_releases(2, step, |minor| {
+        let fixture = Fixture::unpack(minor, "cluster_backup");
+        let restored = restore(&fixture.path("backup"));
+        assert_restored(&fixture.readings, &restored);
+        check_further_use(restored, fixture.readings);
+    });
 }
+
+quick_and_long!(a_backup_of_a_running_cluster_is_restored, 4, 1);
 
 #[track_caller]
-fn assert_restored(expected: &Reading, actual: &Reading) {
-    assert_same(&content::without_deadlines(expected), &content::without_deadlines(actual));
-}
-
-pub(super) fn restore(old: &OldRelease, file: &Path) -> Server {
-    let restored = directory();
-    succeed(
-        spinney().args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(restored.path().join("data")),
-    );
-    Server::serve(spinney(), restored, old.flags())
-}
-
-pub(super) fn client(mut cli: Command, server: SocketAddr) -> Command {
-    cli.args(LONG_TIMEOUTS).args(["--no-sync", "--endpoints", &url(server)]);
-    cli
+fn assert_restored(readings: &StoreReadings, server: &Server) {
+    let actual = readings.content.read_state(server.address());
+    assert_same(&content::without_deadlines(&readings.responses[0]), &content::without_deadlines(&actual));
 }
 
 #[test]
-#[ignore = "long"]
 fn queues_secrets_and_held_keys_stay_in_use() {
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 11) else { return };
-    shops::with_upgraded_shops(&old, shops::check_use);
+    with_upgraded_shops(shops::check_use);
 }
 
 #[test]
-#[ignore = "long"]
 fn a_revert_recognises_queues_and_held_keys() {
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 11) else { return };
-    shops::with_upgraded_shops(&old, shops::check_revert);
+    with_upgraded_shops(shops::check_revert);
 }
 
-#[test]
-#[ignore = "long"]
-fn settings_keep_their_records_and_last_good_values() {
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 2) else { return };
-    let files = directory();
-    let data = files.path().join("data");
-    let edits = ["/app/database=db", "/app/workers=20", "/app/typo=1", "/app/workers=2O"];
-    let state: Value = succeed(old.program("settings").arg(&data).args(edits)).parse().unwrap();
-    assert_eq!(state, json!({"values": {"database": "db", "workers": 20}, "refused_key": "/app/workers"}));
-
-    // A server has no settings of its own, so its report comes from the stored record.
-    let report =
-        |server: &Server| content::succeed(server.address(), None, "GET", "/spinney/v1/settings/app", "");
-    let server = Server::serve(old.program("spinney"), files, &[]);
-    let expected = report(&server);
-    println!("{expected}");
-    let server = Server::serve(spinney(), stop(server, "TERM"), &[]);
-    // Later versions report further fields.
-    let mut upgraded = report(&server);
-    upgraded.as_object_mut().unwrap().retain(|field, _| expected.get(field).is_some());
-    assert_same(
-        &Reading::from([("report".to_owned(), expected)]),
-        &Reading::from([("report".to_owned(), upgraded)]),
-    );
-
-    let _files = stop(server, "TERM");
-    assert_eq!(settings::run(&data, &[]), state);
+/// Calls `check` with servers that have read `/shop` from a log, a backup and a snapshot.
+fn with_upgraded_shops(check: fn(&Server)) {
+    for_releases(11, 1, |minor| {
+        check(&serve(Fixture::<()>::unpack(minor, "shop_log").files));
+        let fixture = Fixture::<()>::unpack(minor, "shop_snapshot");
+        check(&restore(&fixture.path("backup")));
+        check(&serve(fixture.files));
+    });
 }
 
-#[test]
-#[ignore = "long"]
-fn a_mirror_starts_from_its_cache() {
+fn settings_keep_their_records_and_last_good_values(step: usize) {
+    for_releases(2, step, |minor| {
+        let Fixture { files, readings: SettingsReadings { state, report } } =
+            Fixture::unpack(minor, "settings");
+        let server = Server::serve(spinney(), files, &[]);
+        // Later versions report further fields.
+        let mut upgraded = settings_report(&server);
+        upgraded.as_object_mut().unwrap().retain(|field, _| report.get(field).is_some());
+        assert_same(
+            &Reading::from([("report".to_owned(), report)]),
+            &Reading::from([("report".to_owned(), upgraded)]),
+        );
+
+        let files = stop(server, "TERM");
+        assert_eq!(settings::run(&files.path().join("data"), &[]), state);
+    });
+}
+
+quick_and_long!(settings_keep_their_records_and_last_good_values, 4, 1);
+
+fn a_mirror_starts_from_its_cache(step: usize) {
     // A mirror waits for its timeout before it uses the cache.
     const OFFLINE: Duration = Duration::from_millis(500);
     const ONLINE: Duration = Duration::from_secs(60);
 
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 3) else { return };
-    let mut cluster = old.cluster(1);
-    let server = cluster.members[0].clients;
-    let mut content = Content::create(&old, &[server]);
-    let (url, files) = (url(server), directory());
-    let [good, refused] = ["good", "refused"].map(|name| files.path().join(name));
-    let run_old = |file: &Path, timeout: Duration| -> Value {
-        succeed(old.program("cache").arg(&url).arg(file).arg(timeout.as_millis().to_string()))
-            .parse()
-            .unwrap()
-    };
+    for_releases(3, step, |minor| {
+        let mut fixture = Fixture::<CacheReadings>::unpack(minor, "caches");
+        let mut cluster = fixture.cluster(1, &LIMITS);
+        let server = cluster.members[0].clients;
+        let url = url(server);
+        for (name, expected) in &fixture.readings.offline {
+            assert_eq!(&cache::run(&url, &fixture.path(name), OFFLINE), expected);
+        }
 
-    // One cache is from before a bad edit, and the other has seen it.
-    assert!(cluster.set(0, "/app/workers", "20"));
-    let online = run_old(&good, ONLINE);
-    assert!(online["keys"]["/data/log/_hidden"].is_string(), "{online}");
-    fs::copy(&good, &refused).unwrap();
-    assert!(cluster.set(0, "/app/workers", "2O"));
-    run_old(&refused, ONLINE);
-    cluster.stop(0);
-
-    for file in [&good, &refused] {
-        let expected = run_old(file, OFFLINE);
-        assert_eq!((&expected["keys"], &expected["values"]), (&online["keys"], &json!({"workers": 20})));
-        assert_eq!(cache::run(&url, file, OFFLINE), expected);
-    }
-
-    // The mirror accepts the upgraded server as the source of its cache, and saves the new content.
-    start_upgraded(&mut cluster, [0]);
-    assert!(cluster.set(0, "/app/workers", "30"));
-    content.write(server, "upgraded");
-    let online = cache::run(&url, &refused, ONLINE);
-    assert!(online["values"]["workers"] == 30 && online["keys"]["/data/upgraded"].is_string(), "{online}");
-    cluster.stop(0);
-    assert_eq!(cache::run(&url, &refused, OFFLINE), online);
+        if !is_long_run() {
+            return;
+        }
+        // The mirror accepts the upgraded server as the source of its cache, and saves the new content.
+        start_upgraded(&mut cluster, [0]);
+        assert!(cluster.set(0, "/app/workers", "30"));
+        fixture.readings.content.write(server, "upgraded");
+        let online = cache::run(&url, &fixture.path("refused"), ONLINE);
+        assert!(
+            online["values"]["workers"] == 30 && online["keys"]["/data/upgraded"].is_string(),
+            "{online}"
+        );
+        cluster.stop(0);
+        assert_eq!(cache::run(&url, &fixture.path("refused"), OFFLINE), online);
+    });
 }
 
-#[test]
-#[ignore = "long"]
-fn render_remembers_its_store_and_a_pending_reload() {
-    let Some(old) = OldRelease::from_env().filter(|old| old.minor >= 3) else { return };
-    let mut cluster = old.cluster(1);
-    let server = cluster.members[0].clients;
-    let files = directory();
-    fs::write(files.path().join("template"), r#"port={{ get("/port") }}"#).unwrap();
-    let render = |cli: Command, server: SocketAddr, reload: &str| {
-        let mut command = client(cli, server);
-        let (code, _, err) =
-            outcome(command.current_dir(&files).args(["render", "template", "out", "--reload", reload]));
-        println!("render: {code:?} {err}");
-        (code == Some(0), fs::read_to_string(files.path().join("out")).unwrap())
-    };
+quick_and_long!(a_mirror_starts_from_its_cache, 4, 1);
 
-    for port in 70..=80 {
-        wait_until("a write", || cluster.set(0, "/port", &port.to_string()));
-    }
-    assert_eq!(render(old.program("spinney"), server, "false"), (false, "port=80".to_owned()));
-    cluster.stop(0);
-
+fn render_remembers_its_store_and_a_pending_reload(step: usize) {
     let other = Server::spinney(&[]);
     content::succeed(other.address(), None, "PUT", "/v2/keys/port", "value=1");
-    assert_eq!(render(spinney(), other.address(), "false"), (false, "port=80".to_owned()));
 
-    start_upgraded(&mut cluster, [0]);
-    assert_eq!(render(spinney(), server, "touch reloaded"), (true, "port=80".to_owned()));
-    assert!(files.path().join("reloaded").exists());
-    assert!(cluster.set(0, "/port", "81"));
-    assert_eq!(render(spinney(), server, "true"), (true, "port=81".to_owned()));
+    for_releases(3, step, |minor| {
+        let fixture = Fixture::<()>::unpack(minor, "render");
+        let render = |server, reload| render(spinney(), server, fixture.files.path(), reload);
+        assert_eq!(render(other.address(), "false"), (false, "port=80".to_owned()));
+
+        let mut cluster = fixture.cluster(1, &LIMITS);
+        let server = cluster.members[0].clients;
+        start_upgraded(&mut cluster, [0]);
+        assert_eq!(render(server, "touch reloaded"), (true, "port=80".to_owned()));
+        assert!(fixture.path("reloaded").exists());
+        assert!(cluster.set(0, "/port", "81"));
+        assert_eq!(render(server, "true"), (true, "port=81".to_owned()));
+    });
 }
+
+quick_and_long!(render_remembers_its_store_and_a_pending_reload, usize::MAX, 1);

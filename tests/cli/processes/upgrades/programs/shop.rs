@@ -25,8 +25,8 @@ pub(crate) const DIR_VARIABLE: &str = "SPINNEY_TEST_SHOP_DIR";
 
 pub(crate) const PASSWORD: &str = "hunter2";
 
-/// Nothing with this TTL expires or is renewed during a test.
-const TTL: Duration = Duration::from_secs(3_600);
+/// A century, so that nothing with this TTL is renewed during a test, or expires in a fixture.
+const TTL: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(crate) struct User {
