@@ -3,7 +3,8 @@
 //! Each fixture is an archive such as `fixtures/0.11/cluster_killed.tar.xz`. `tar -xOf ARCHIVE readings.json` prints its
 //! readings. A fixture never changes, and does not depend on the day or the machine:
 //!
-//! - TTLs last for a century.
+//! - TTLs last for a century. The exception is the record of the job in each shop, since 0.11: the library gives it
+//!   ten years, and the readings of that release differ once it has expired.
 //! - The addresses of members have port 0, at which nothing can listen. Members find each other as after a move.
 
 use std::fs;
