@@ -20,7 +20,7 @@
 //                │                  │
 //            dispatcher ── returns                       one for each queue in a store: a watch, timers and a lock
 //                │
-//            contenders                                  which claims share the key that keeps them alive
+//         shared_contenders                              which claims share the key that keeps them alive
 //                │
 //             matcher ── races                           which call tries which task
 //                │
