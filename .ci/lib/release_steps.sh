@@ -140,6 +140,11 @@ step_refusal() {
     test_with_version "${earlier_versions[-2]}" "$refusal_tests"
 }
 
+# Each fixture of each release opens whole, takes further writes, and opens again.
+step_stored_data() {
+    RUST_TEST_THREADS=8 timeout 20m cargo test "${sweep[@]}" --test cli -- --include-ignored "$stored_data_tests" --skip=::quick
+}
+
 # The largest exhaustive searches of Raft find no fault.
 step_raft_searches() {
     timeout 20m cargo test "${sweep[@]}" --test raft -- --ignored "${raft_searches[@]}" | tee "$TMPDIR/searches.log"

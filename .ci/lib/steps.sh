@@ -95,7 +95,7 @@ step_long_tests() {
     { [ -x /usr/sbin/nginx ] && command -v curl >/dev/null; } || apt_install nginx curl ||
         skip "nginx is not installed, so examples/nginx is not tested"
     # Each test `NAME::quick` is a part of `NAME::long`.
-    local skipped=(::quick "$refusal_tests" "${rolling_tests[@]}" "${raft_searches[@]}")
+    local skipped=(::quick "$stored_data_tests" "$refusal_tests" "${rolling_tests[@]}" "${raft_searches[@]}")
     # Faults and deadlines need CPU time, so fewer run at a time than of the quick ones.
     RUST_TEST_THREADS=8 timeout 40m cargo test "${sweep[@]}" --test '*' ${keep_going:+--no-fail-fast} -- \
         --include-ignored "${skipped[@]/#/--skip=}"

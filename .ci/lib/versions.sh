@@ -7,6 +7,9 @@ earlier_versions=(
     0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1 0.10:2f4e8110 0.11:a7ffbc64
 )
 
+# Tests of `tests/cli` that open the fixtures of all releases. Their long forms take minutes.
+stored_data_tests=processes::upgrades::stopped::
+
 # Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM. These run with the release before the previous one,
 # which is the newest whose members cannot share a cluster with this version:
 refusal_tests=processes::upgrades::refusal::
