@@ -75,7 +75,7 @@ test_with_version() {
 
     cargo test --quiet "${sweep[@]}" --test cli --no-run
     # The earlier version is not optimised, and each test runs several of its processes.
-    RUST_TEST_THREADS=8 SPINNEY_OLD_PROGRAM=$CARGO_TARGET_DIR/old/$version/spinney \
+    RUST_TEST_THREADS=4 SPINNEY_OLD_PROGRAM=$CARGO_TARGET_DIR/old/$version/spinney \
         timeout 20m cargo test "${sweep[@]}" --test cli -- --include-ignored "${@:2}" | tee "$TMPDIR/upgrades.log"
     for name in "${@:2}"; do
         grep -q "^test .*$name.* ok$" "$TMPDIR/upgrades.log" || fail "$name in .ci/lib/versions.sh matches no test of tests/cli"
