@@ -390,10 +390,10 @@ impl Turn {
         // Without a timer, a stalled caller would block the others forever.
         self.pipeline.ensure_tick(&mut state, engine.timers())?;
 
-        let has_waves = engine.is_member() || engine.is_mirror();
+        let has_bursts = engine.is_member() || engine.is_mirror();
         let new_key = || ContendedKey {
             key: self.key.clone(),
-            pacer: Pacer::new(has_waves, ids::random()),
+            pacer: Pacer::new(has_bursts, ids::random()),
             is_busy: true,
         };
         state.contended.entry(self.key.clone()).or_insert_with(new_key).is_busy |= has_conflicted;

@@ -1,21 +1,21 @@
 //! [`Pacer`]: makes a store leave a contended key to the other stores now and then. This module uses no thread, clock or store.
 //!
 //! A chain that never ends would starve all other stores, because their view of the key would always be stale. So in a cluster
-//! or on a mirror, a chain is a *wave*: it ends with its first result, and a pause follows. As on an Ethernet, the pauses are
+//! or on a mirror, a chain is a *burst*: it ends with its first result, and a pause follows. As on an Ethernet, the pauses are
 //! random, and grow with the collisions. A store that has won pauses longest, and one that keeps losing hardly at all.
 //!
-//! A standalone store has no waves. But like a member, it sees the writes of its mirrors and clients, and pauses if they conflict.
+//! A standalone store has no bursts. But like a member, it sees the writes of its mirrors and clients, and pauses if they conflict.
 
 use std::time::{Duration, Instant};
 
 use crate::base::model::random::Random;
 
-/// After a win, a store pauses for a round trip, and for its *courtesy* on top, in percent of a round trip. The first loss after a
-/// win raises the courtesy by a step, to at least the minimum. Each win lowers it by a fraction. `tests/pacer.rs` has tuned these.
-const COURTESY_MIN: u32 = 150;
-const COURTESY_STEP: u32 = 60;
-const COURTESY_MAX: u32 = 600;
-const COURTESY_DECAY_DIVISOR: u32 = 8;
+/// After a win, a store pauses for a round trip, and for its *backoff* on top, in percent of a round trip. The first loss after a
+/// win raises the backoff by a step, to at least the minimum. Each win lowers it by a fraction. `tests/pacer.rs` has tuned these.
+const BACKOFF_MIN: u32 = 150;
+const BACKOFF_STEP: u32 = 60;
+const BACKOFF_MAX: u32 = 600;
+const BACKOFF_DECAY_DIVISOR: u32 = 8;
 
 /// After its first loss, a store pauses for up to this percentage of a round trip, so that two losers do not collide again.
 const LOSS_PAUSE_PERCENT: u32 = 50;
@@ -39,31 +39,31 @@ pub(super) struct Trip {
 
 pub(super) struct Pacer {
     random: Random,
-    has_waves: bool,
+    has_bursts: bool,
     resumes_at: Option<Instant>,
     /// A moving average of how long a write of this store takes.
     round_trip: Duration,
-    /// The time of the last wave's first result. The writes that were sent before it belong to that wave.
-    wave_end: Option<Instant>,
-    wave_pause: Duration,
-    /// The waves that were lost since the last win.
+    /// The time of the last burst's first result. The writes that were sent before it belong to that burst.
+    burst_end: Option<Instant>,
+    burst_pause: Duration,
+    /// The bursts that were lost since the last win.
     losses: u32,
-    courtesy: u32,
+    backoff: u32,
     /// The beginning and the length of the last pause for a client. Each success of a client halves that length.
     client_pause: Option<(Instant, Duration)>,
 }
 
 impl Pacer {
-    pub(super) fn new(has_waves: bool, seed: u64) -> Self {
+    pub(super) fn new(has_bursts: bool, seed: u64) -> Self {
         Self {
             random: Random::new(seed),
-            has_waves,
+            has_bursts,
             resumes_at: None,
             round_trip: Duration::ZERO,
-            wave_end: None,
-            wave_pause: Duration::ZERO,
+            burst_end: None,
+            burst_pause: Duration::ZERO,
             losses: 0,
-            courtesy: 0,
+            backoff: 0,
             client_pause: None,
         }
     }
@@ -75,29 +75,29 @@ impl Pacer {
 
     /// Notes the result of a closure's write.
     pub(super) fn note_own(&mut self, Trip { sent, done, has_conflicted, is_chained }: Trip) {
-        if self.wave_end.is_none_or(|end| sent >= end) {
-            self.wave_end = Some(done);
+        if self.burst_end.is_none_or(|end| sent >= end) {
+            self.burst_end = Some(done);
             let latest = done - sent;
             self.round_trip =
                 if self.round_trip.is_zero() { latest } else { (3 * self.round_trip + latest) / 4 };
-            self.wave_pause = self.pause_after_wave(has_conflicted).min(PAUSE_MAX);
+            self.burst_pause = self.pause_after_burst(has_conflicted).min(PAUSE_MAX);
         }
         // Writes that wait for each other leave gaps by themselves.
-        if self.has_waves && (is_chained || self.courtesy > 0) {
-            self.resumes_at = self.resumes_at.max(Some(done + self.wave_pause));
+        if self.has_bursts && (is_chained || self.backoff > 0) {
+            self.resumes_at = self.resumes_at.max(Some(done + self.burst_pause));
         }
     }
 
-    fn pause_after_wave(&mut self, is_lost: bool) -> Duration {
+    fn pause_after_burst(&mut self, is_lost: bool) -> Duration {
         self.losses = if is_lost { self.losses + 1 } else { 0 };
         if self.losses == 1 {
-            self.courtesy = (self.courtesy + COURTESY_STEP).clamp(COURTESY_MIN, COURTESY_MAX);
+            self.backoff = (self.backoff + BACKOFF_STEP).clamp(BACKOFF_MIN, BACKOFF_MAX);
         }
         let percent = if is_lost {
             self.random.between(0, LOSS_PAUSE_PERCENT) / self.losses
         } else {
-            self.courtesy -= self.courtesy.div_ceil(COURTESY_DECAY_DIVISOR);
-            100 + self.random.between(self.courtesy / 2, self.courtesy * 3 / 2)
+            self.backoff -= self.backoff.div_ceil(BACKOFF_DECAY_DIVISOR);
+            100 + self.random.between(self.backoff / 2, self.backoff * 3 / 2)
         };
         self.round_trip * percent / 100
     }

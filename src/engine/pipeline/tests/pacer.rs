@@ -1,4 +1,4 @@
-//! A seeded model of stores that all want one key for ever. A wave succeeds if no other has been applied since its store last saw the log.
+//! A seeded model of stores that all want one key for ever. A burst succeeds if no other has been applied since its store last saw the log.
 
 use std::time::Duration;
 
@@ -12,53 +12,53 @@ const COMMIT_STEPS: u32 = 50;
 const STEP: Duration = Duration::from_micros(20);
 const STEPS: u32 = 100_000;
 
-struct Wave {
+struct Burst {
     sent: u32,
-    /// The number of successful waves that its store had seen.
+    /// The number of successful bursts that its store had seen.
     seen: usize,
     arrives: u32,
     is_won: Option<bool>,
 }
 
-/// Returns the share of each store in the waves that a lone store without pauses could commit. A store is `distance` steps from
-/// the leader. The first one has `has_waves`, or is standalone and sees the results of the others.
-fn shares(seed: u64, distances: &[u32], has_waves: bool) -> Vec<f64> {
+/// Returns the share of each store in the bursts that a lone store without pauses could commit. A store is `distance` steps from
+/// the leader. The first one has `has_bursts`, or is standalone and sees the results of the others.
+fn shares(seed: u64, distances: &[u32], has_bursts: bool) -> Vec<f64> {
     let mut random = Random::new(seed);
     let start = Clock::instant();
     let time = |step| start + STEP * step;
     let mut pacers = Vec::from_iter(
-        (0..distances.len()).map(|store| Pacer::new(has_waves || store > 0, random.next_u64())),
+        (0..distances.len()).map(|store| Pacer::new(has_bursts || store > 0, random.next_u64())),
     );
-    let mut waves = Vec::from_iter(distances.iter().map(|_| None::<Wave>));
+    let mut bursts = Vec::from_iter(distances.iter().map(|_| None::<Burst>));
     let mut wins = vec![0_u32; distances.len()];
     let mut commits = Vec::new();
 
     for now in 0..STEPS {
         for (store, distance) in distances.iter().enumerate() {
-            match &mut waves[store] {
+            match &mut bursts[store] {
                 None if pacers[store].pause(|| time(now)).is_none() => {
                     let seen = commits.partition_point(|commit| commit + distance <= now);
                     let arrives = now + distance + random.between(1, 10);
-                    waves[store] = Some(Wave { sent: now, seen, arrives, is_won: None });
+                    bursts[store] = Some(Burst { sent: now, seen, arrives, is_won: None });
                 }
-                Some(wave) if now == wave.arrives => {
-                    wave.is_won = Some(wave.seen == commits.len());
-                    commits.extend(wave.is_won.filter(|is_won| *is_won).map(|_| now + COMMIT_STEPS));
+                Some(burst) if now == burst.arrives => {
+                    burst.is_won = Some(burst.seen == commits.len());
+                    commits.extend(burst.is_won.filter(|is_won| *is_won).map(|_| now + COMMIT_STEPS));
                 }
-                Some(Wave { sent, arrives, is_won: Some(is_won), .. }) => {
+                Some(Burst { sent, arrives, is_won: Some(is_won), .. }) => {
                     let trip = Trip {
                         sent: time(*sent),
                         done: time(now),
                         has_conflicted: !*is_won,
                         is_chained: true,
                     };
-                    if now == *arrives + COMMIT_STEPS && store > 0 && !has_waves {
+                    if now == *arrives + COMMIT_STEPS && store > 0 && !has_bursts {
                         pacers[0].note_client(trip);
                     }
                     if now == *arrives + COMMIT_STEPS + distance {
                         pacers[store].note_own(trip);
                         wins[store] += u32::from(*is_won);
-                        waves[store] = None;
+                        bursts[store] = None;
                     }
                 }
                 _ => {}
@@ -70,7 +70,7 @@ fn shares(seed: u64, distances: &[u32], has_waves: bool) -> Vec<f64> {
 
 fn no_store_starves_and_the_key_is_rarely_idle(count: u64) {
     for seed in seeds(0..count) {
-        for (distances, has_waves, share_min, total_min) in [
+        for (distances, has_bursts, share_min, total_min) in [
             (&[0][..], false, 1.0, 0.9),
             (&[0], true, 1.0, 0.45),
             (&[0, 10], true, 0.3, 0.35),
@@ -80,7 +80,7 @@ fn no_store_starves_and_the_key_is_rarely_idle(count: u64) {
             (&[0, 25], false, 0.05, 0.5),
             (&[0, 500], false, 0.002, 0.3),
         ] {
-            let shares = shares(seed, distances, has_waves);
+            let shares = shares(seed, distances, has_bursts);
             let total = shares.iter().sum::<f64>();
             let is_fair = shares.iter().all(|share| share / total >= share_min);
             assert!(is_fair && total >= total_min, "seed {seed}: {distances:?}: {shares:?}");
