@@ -29,7 +29,7 @@ use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, ImportStep};
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
-use crate::cli::transfer::twins::{self, FileKeys, HiddenTwin};
+use crate::cli::transfer::stored_spelling::{self, FileKeys, HiddenKeyPolicy};
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 
@@ -461,7 +461,7 @@ impl Editable for EditedDirectory<'_> {
                 lists: &mut content.lists,
                 secrets: &mut content.secrets,
             };
-            twins::follow(&mut wanted, before, HiddenTwin::Refuse, &mut keys)
+            stored_spelling::follow(&mut wanted, before, HiddenKeyPolicy::Refuse, &mut keys)
                 .map_err(|reason| SaveError::Refused(CommandFailure::plain(reason)))?;
         }
         if wanted == self.document && self.before.is_some() {

@@ -25,7 +25,7 @@ use crate::cli::transfer::plan::{
 };
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
-use crate::cli::transfer::twins::{self, FileKeys, HiddenTwin};
+use crate::cli::transfer::stored_spelling::{self, FileKeys, HiddenKeyPolicy};
 use crate::cli::unrecorded;
 use crate::cli::verdict::{self, Undo};
 
@@ -69,8 +69,8 @@ pub(super) struct ImportSource {
     /// Whether the names in the file take the spelling of matching keys in the store. This is needed for
     /// names derived from environment variables, which have lost their original case.
     pub(super) adapts_names: bool,
-    /// Set if the names in the file have been encoded, and so may have [twins] in the store.
-    pub(super) hidden_twin: Option<HiddenTwin>,
+    /// Set if the names in the file have been encoded, and so the store may [spell them differently](stored_spelling).
+    pub(super) hidden_key_policy: Option<HiddenKeyPolicy>,
     /// Whether the keys are the entries of a table. A number in their names is then no index.
     pub(super) has_entries: bool,
     /// Whether the user has said that the directory is no table, although its stored values may look like one.
@@ -131,14 +131,14 @@ fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandF
     // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
     // exactly.
     let adapts_names = has_variable_names && metadata.is_none();
-    let hidden_twin = if is_dump || metadata.is_some() || import.entries {
+    let hidden_key_policy = if is_dump || metadata.is_some() || import.entries {
         None
     } else if format == TextFormat::Env {
-        Some(HiddenTwin::Follow)
+        Some(HiddenKeyPolicy::Follow)
     } else if import.mode.prune && import.mode.hidden {
-        Some(HiddenTwin::Replace)
+        Some(HiddenKeyPolicy::Replace)
     } else {
-        Some(HiddenTwin::Refuse)
+        Some(HiddenKeyPolicy::Refuse)
     };
     let kind = match metadata {
         None => Source::PlainFile,
@@ -163,7 +163,7 @@ fn import_file(context: &CommandContext, import: &Import) -> Result<(), CommandF
         secrets: secrets.iter().map(|path| absolute(&key, path)).collect(),
         expansions,
         adapts_names,
-        hidden_twin,
+        hidden_key_policy,
         has_entries: import.entries,
         is_no_table: import.no_entries,
     };
@@ -196,7 +196,7 @@ pub(super) fn import_source(
         mut secrets,
         expansions,
         adapts_names,
-        hidden_twin,
+        hidden_key_policy,
         has_entries,
         is_no_table,
     } = source;
@@ -213,8 +213,8 @@ pub(super) fn import_source(
         if adapts_names {
             formats::adapt_variables(&mut wanted, current, &mut keys);
         }
-        if let Some(hidden_twin) = hidden_twin {
-            twins::follow(&mut wanted, current, hidden_twin, &mut keys)
+        if let Some(hidden_key_policy) = hidden_key_policy {
+            stored_spelling::follow(&mut wanted, current, hidden_key_policy, &mut keys)
                 .map_err(|reason| CommandFailure::plain(format_args!("nothing was changed: {reason}")))?;
         }
         follow_moves(&mut wanted, current, &mut ttls);

@@ -8,7 +8,7 @@
 //!
 //! - A [`document`] is the tree of names and values in a file. [`formats`] parses and writes it.
 //! - A [`backend`] is the store: a running server, or a data directory. [`stored`] represents its keys.
-//! - [`twins`] matches the names of both sides where they are spelled differently.
+//! - [`stored_spelling`] matches the names of both sides where they are spelled differently.
 //! - A [`plan`] lists the changes that make the store match the document, and the keys that are left alone.
 //!   [`apply`] makes these changes.
 //! - A queue is copied as a whole, or not at all. [`queues`] has its form in a file.
@@ -23,7 +23,7 @@ pub(super) mod formats;
 pub(super) mod plan;
 pub(super) mod queues;
 pub(super) mod stored;
-pub(super) mod twins;
+pub(super) mod stored_spelling;
 
 use std::path::Path;
 

@@ -21,7 +21,7 @@ use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, below, name};
 use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
-use crate::cli::transfer::twins::FileKeys;
+use crate::cli::transfer::stored_spelling::FileKeys;
 use crate::settings::variable_key;
 use crate::typed::convert::names::{decode, variable_part};
 use crate::typed::write::BINDING_NAME;

@@ -1,8 +1,8 @@
 //! Matches the names in a file with stored keys that spell them differently.
 //!
 //! An import encodes `50%` as `50%25`, and `_x` as `%5Fx`. But any client can write the keys `50%` and `_x`, which are
-//! *twins* of the encoded names. Settings read `50%` and `50%25` as one name, so the import must not add the second to
-//! the first. They do not read the hidden key `_x`, so the user may mean either that key or a new one.
+//! other spellings of the encoded names. Settings read `50%` and `50%25` as one name, so the import must not add the
+//! second to the first. They do not read the hidden key `_x`, so the user may mean either that key or a new one.
 //!
 //! A name such as `a%2Fb` is ambiguous, too, if the store has a key of that very name. The user has probably copied it
 //! from a listing, but the import would encode it again.
@@ -18,7 +18,7 @@ use crate::typed::convert::names::{decode, encode, normalize};
 
 /// What a name such as `_x` means if the store has a hidden key of that name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HiddenTwin {
+pub(crate) enum HiddenKeyPolicy {
     /// The name is ambiguous.
     Refuse,
     /// It means the hidden key. This suits variables, because `spinney run` passes either key under the same name.
@@ -34,11 +34,11 @@ pub(crate) struct FileKeys<'a> {
     pub(crate) secrets: &'a mut BTreeSet<String>,
 }
 
-/// Gives each name in `wanted` the spelling of its twin in `current`, unless the store also has the encoded name.
+/// Gives each name in `wanted` the spelling that it has in `current`, unless the store also has the encoded name.
 pub(crate) fn follow(
     wanted: &mut Document,
     current: &StoredNode,
-    hidden: HiddenTwin,
+    hidden: HiddenKeyPolicy,
     keys: &mut FileKeys<'_>,
 ) -> Result<(), String> {
     let Document::Directory(children) = wanted else { return Ok(()) };
@@ -57,17 +57,17 @@ pub(crate) fn follow(
         }
 
         let encoded = if is_hidden(stored) { encode(stored) } else { normalize(stored) };
-        let may_be_twin = !stored_names.contains(&*encoded)
+        let may_be_other_spelling = !stored_names.contains(&*encoded)
             && !children.contains_key(stored)
             && !is_settings_record(stored)
             && !stored.starts_with(ESCAPE);
-        if may_be_twin {
+        if may_be_other_spelling {
             let encoded_key = key_of(&encoded);
             let is_in_file = children.contains_key(&*encoded) || keys.nulls.contains(&encoded_key);
-            let action = if is_hidden(stored) { hidden } else { HiddenTwin::Follow };
+            let action = if is_hidden(stored) { hidden } else { HiddenKeyPolicy::Follow };
             match action {
-                HiddenTwin::Refuse if is_in_file => return Err(ambiguous(&node.key)),
-                HiddenTwin::Follow if is_in_file => {
+                HiddenKeyPolicy::Refuse if is_in_file => return Err(ambiguous(&node.key)),
+                HiddenKeyPolicy::Follow if is_in_file => {
                     if let Some(child) = children.remove(&*encoded) {
                         children.insert(stored.to_owned(), child);
                     }
