@@ -129,8 +129,8 @@ impl ListEdit<'_> {
             && matches!((changed.next(), changed.next()), (Some(at), None) if fields.has_changed_one_field(at))
     }
 
-    /// Adds the pairs of items that [identify](ItemFields::identification) each other, unless a *rival* pair, which has
-    /// one of the two items, explains the edit too.
+    /// Adds the pairs of items that [identify](ItemFields::identification) each other, unless a competing pair, which
+    /// has one of the two items, explains the edit too.
     fn certain_pairs(&self, fields: &ItemFields, mut pairs: Pairs) -> Pairs {
         let links = self.ranked(fields, &pairs, |fields, old, new| fields.is_linked(old, new).then_some(0));
         let mut of_old = vec![Vec::new(); self.before.len()];
@@ -144,7 +144,7 @@ impl ListEdit<'_> {
 
         for (_, old, new) in links {
             let Some(naming) = fields.identification(old, new) else { continue };
-            let may_have_rivals = is_in_place((old, new))
+            let may_have_competitors = is_in_place((old, new))
                 || naming >= Naming::Address
                 || (naming == Naming::Port && has_one_new_item);
             let beats = |&(other_old, other_new): &(usize, usize)| {
@@ -152,12 +152,12 @@ impl ListEdit<'_> {
                 // which may have exchanged their names.
                 let wins_tie = is_in_place((old, new)) || other_old == old;
                 let lead = fields.distance(other_old, other_new).cmp(&fields.distance(old, new));
-                may_have_rivals
+                may_have_competitors
                     && fields.identification(other_old, other_new).is_none()
                     && !is_in_place((other_old, other_new))
                     && (lead.is_gt() || (lead.is_eq() && wins_tie))
             };
-            if of_old[old].iter().chain(&of_new[new]).filter(|rival| **rival != (old, new)).all(beats) {
+            if of_old[old].iter().chain(&of_new[new]).filter(|other| **other != (old, new)).all(beats) {
                 pairs[new] = Some(old);
             }
         }
