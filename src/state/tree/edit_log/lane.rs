@@ -1,8 +1,8 @@
 //! [`Lane`]: a bounded list of edits, in which those of quiet directories outlast those of busy ones.
 //!
 //! A lane has all its *recent* edits, as many as its limits allow. An older edit is *spared*, unless [`Gaps`] cover all its
-//! changes. When the spared edits exceed their budget, the lane groups their changes by *place*, and gives the busiest
-//! places a gap that ends shortly before their newest edits.
+//! changes. When the spared edits exceed their budget, the lane groups their changes by *scope*, and gives the busiest
+//! scopes a gap that ends shortly before their newest edits.
 //!
 //! Invariant: each edit is recent, or spared, or covered by gaps.
 
@@ -22,21 +22,21 @@ use crate::base::model::key::{self, Key};
 /// The spared edits may take this fraction of the lane's limits, in addition to them.
 const SHARE_DIVISOR: usize = 10;
 
-/// With a smaller budget, a lane cannot tell busy places from quiet ones, and spares nothing.
+/// With a smaller budget, a lane cannot tell busy scopes from quiet ones, and spares nothing.
 const BUDGET_MIN: usize = 100;
 
-/// A key with fewer edits is no place of its own, but counts for the directory above it. So thousands of child tables
-/// are one place. A large edit counts as several, but only with its changes in that place.
-const PLACE_EDITS_MIN: usize = 16;
+/// A key with fewer edits is no scope of its own, but counts for the directory above it. So thousands of child tables
+/// are one scope. A large edit counts as several, but only with its changes in that scope.
+const SCOPE_EDITS_MIN: usize = 16;
 
-/// A busy place keeps its newest edits up to this fraction of the budget, because it may be quiet from now on.
+/// A busy scope keeps its newest edits up to this fraction of the budget, because it may be quiet from now on.
 const KEPT_DIVISOR: usize = 32;
 
-/// A place with this many spared edits, and as many among the newest ones, is still busy. It gets a gap even if the budget
+/// A scope with this many spared edits, and as many among the newest ones, is still busy. It gets a gap even if the budget
 /// does not need that yet, because its edits would soon exceed the budget again.
 const STILL_BUSY_EDITS_MIN: usize = 8;
 
-/// A place that is still busy with plain writes gets a gap for this many further rounds of the recent edits. Grouping the edits
+/// A scope that is still busy with plain writes gets a gap for this many further rounds of the recent edits. Grouping the edits
 /// in each round would make a `set` measurably slower.
 const PLAIN_ROUNDS_AHEAD: u64 = 4;
 
@@ -62,9 +62,9 @@ pub(super) struct Lane {
     spared_bytes: usize,
 }
 
-/// The changes of one kind in one part of the tree. A place sorts after the wider places that contain it.
+/// The changes of one kind in one part of the tree. A scope sorts after the wider scopes that contain it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Place<'a> {
+struct Scope<'a> {
     kind: ChangeKind,
     path: &'a str,
     reach: Reach,
@@ -202,21 +202,21 @@ impl Lane {
 
     fn drop_all_spared(&mut self) {
         while let Some(record) = self.spared.pop_front() {
-            for mut place in record.changes().map(Place::of) {
-                while let Some(wider) = place.wider(self.kind) {
-                    place = wider;
+            for mut scope in record.changes().map(Scope::of) {
+                while let Some(wider) = scope.wider(self.kind) {
+                    scope = wider;
                 }
-                self.gaps.add(place.path, place.gap_until(record.index));
+                self.gaps.add(scope.path, scope.gap_until(record.index));
             }
         }
         self.spared_bytes = 0;
         self.gaps.limit();
     }
 
-    /// Gives the busiest places gaps, until a quarter of the budget is free, and also all that are still busy. At least one
+    /// Gives the busiest scopes gaps, until a quarter of the budget is free, and also all that are still busy. At least one
     /// spared edit is dropped.
     fn thin_out(&mut self, budget: Budget) {
-        // The newest edits tell which places are busy now. Each stands for many of the recent edits.
+        // The newest edits tell which scopes are busy now. Each stands for many of the recent edits.
         let mut sample_cost = 0;
         let sample = self.recent.iter().rev().take_while(|record| {
             sample_cost += budget.cost(record);
@@ -229,18 +229,18 @@ impl Lane {
         let weight =
             |&position: &usize| cost(position) * if position < spared_count { 1 } else { SHARE_DIVISOR };
 
-        let places = group_by_place(&records, self.kind, budget);
-        let mut order = Vec::from_iter(places.iter().enumerate().map(|(number, (_, members))| {
+        let scopes = group_by_scope(&records, self.kind, budget);
+        let mut order = Vec::from_iter(scopes.iter().enumerate().map(|(number, (_, members))| {
             (Reverse(members.iter().map(weight).sum::<usize>()), members[0], number)
         }));
         sort::by_key(&mut order, |rank| *rank);
 
-        // An edit stays as long as one of its places wants to keep it.
-        let mut places_left = vec![0_usize; records.len()];
-        places.iter().flat_map(|(_, members)| members).for_each(|&position| places_left[position] += 1);
+        // An edit stays as long as one of its scopes wants to keep it.
+        let mut scopes_left = vec![0_usize; records.len()];
+        scopes.iter().flat_map(|(_, members)| members).for_each(|&position| scopes_left[position] += 1);
 
         let mut spared_cost: usize = (0..spared_count).map(cost).sum();
-        for (place, members) in order.into_iter().map(|(.., number)| &places[number]) {
+        for (scope, members) in order.into_iter().map(|(.., number)| &scopes[number]) {
             let (spared, sampled) =
                 members.split_at(members.partition_point(|&position| position < spared_count));
             let is_still_busy = spared.len().min(sampled.len()) >= STILL_BUSY_EDITS_MIN;
@@ -253,79 +253,79 @@ impl Lane {
                 kept_cost += cost(position);
                 kept_cost <= (total / 2).min(budget.edits / KEPT_DIVISOR)
             });
-            // The gap of a place that is still busy reaches into the sample, and so covers the recent edits before it.
+            // The gap of a scope that is still busy reaches into the sample, and so covers the recent edits before it.
             let kept_count = if is_still_busy { kept.count().min(sampled.len() / 2) } else { kept.count() };
             let dropped = &members[..members.len() - kept_count];
 
             let mut until = records[dropped[dropped.len() - 1]].index;
-            if self.kind == LaneKind::Plain && (is_still_busy || sampled.len() >= PLACE_EDITS_MIN) {
+            if self.kind == LaneKind::Plain && (is_still_busy || sampled.len() >= SCOPE_EDITS_MIN) {
                 let round = until.get().saturating_sub(self.last_dropped.get());
                 until = Index::new(until.get().saturating_add(round.saturating_mul(PLAIN_ROUNDS_AHEAD)));
             }
-            self.gaps.add(place.path, place.gap_until(until));
+            self.gaps.add(scope.path, scope.gap_until(until));
 
             for &position in dropped.iter().filter(|&&position| position < spared_count) {
-                places_left[position] -= 1;
-                if places_left[position] == 0 {
+                scopes_left[position] -= 1;
+                if scopes_left[position] == 0 {
                     spared_cost -= cost(position);
                 }
             }
         }
 
-        let mut places_left = places_left.into_iter();
-        self.spared.retain(|_| places_left.next() != Some(0));
+        let mut scopes_left = scopes_left.into_iter();
+        self.spared.retain(|_| scopes_left.next() != Some(0));
         self.spared_bytes = self.spared.iter().map(|record| record.bytes).sum();
         self.gaps.limit();
     }
 }
 
-/// Assigns each change to the narrowest place that has many edits. Returns the places with the ascending positions of
+/// Assigns each change to the narrowest scope that has many edits. Returns the scopes with the ascending positions of
 /// their `records`.
-fn group_by_place<'a>(
+fn group_by_scope<'a>(
     records: &[&'a EditRecord],
     lane: LaneKind,
     budget: Budget,
-) -> Vec<(Place<'a>, Vec<usize>)> {
+) -> Vec<(Scope<'a>, Vec<usize>)> {
     let changes = || {
         let numbered = records.iter().enumerate();
         numbered
-            .flat_map(|(position, record)| record.changes().map(move |change| (position, Place::of(change))))
+            .flat_map(|(position, record)| record.changes().map(move |change| (position, Scope::of(change))))
     };
 
     // Most keys have few edits. Moving them up one step at once keeps the ordered map below small.
-    let mut costs: HashMap<Place<'a>, usize> = HashMap::default();
+    let mut costs: HashMap<Scope<'a>, usize> = HashMap::default();
     costs.reserve(records.len());
-    for (position, place) in changes() {
-        *costs.entry(place).or_default() += budget.cost_of_part(records[position], 1);
+    for (position, scope) in changes() {
+        *costs.entry(scope).or_default() += budget.cost_of_part(records[position], 1);
     }
-    let mut unordered: HashMap<Place<'a>, Vec<usize>> = HashMap::default();
-    for (position, place) in changes() {
-        let is_quiet_file = place.reach == Reach::File && costs[&place] < PLACE_EDITS_MIN;
-        let place = place.wider(lane).filter(|_| is_quiet_file).unwrap_or(place);
-        unordered.entry(place).or_default().push(position);
+    let mut unordered: HashMap<Scope<'a>, Vec<usize>> = HashMap::default();
+    for (position, scope) in changes() {
+        let is_quiet_file = scope.reach == Reach::File && costs[&scope] < SCOPE_EDITS_MIN;
+        let scope = scope.wider(lane).filter(|_| is_quiet_file).unwrap_or(scope);
+        unordered.entry(scope).or_default().push(position);
     }
     let mut open = BTreeMap::new();
     open.extend(unordered);
 
-    let mut places = Vec::new();
-    while let Some((place, mut members)) = open.pop_last() {
+    let mut scopes = Vec::new();
+    while let Some((scope, mut members)) = open.pop_last() {
         // A position occurs once for each change of its record.
         if !members.is_sorted() {
             sort::by_key(&mut members, |position| *position);
         }
         let parts = members.chunk_by(|one, other| one == other);
         let edits: usize = parts.map(|part| budget.cost_of_part(records[part[0]], part.len())).sum();
-        if let Some(wider) = place.wider(lane).filter(|_| edits < PLACE_EDITS_MIN) {
+        if let Some(wider) = scope.wider(lane).filter(|_| edits < SCOPE_EDITS_MIN) {
             open.entry(wider).or_default().extend(members);
         } else {
             members.dedup();
-            places.push((place, members));
+            scopes.push((scope, members));
         }
     }
-    places
+    scopes
 }
 
-impl<'a> Place<'a> {
+impl<'a> Scope<'a> {
     fn of(RecordedChange { effect, kind }: &'a RecordedChange) -> Self {
         let node = &effect.change.node;
         Self {
@@ -335,7 +335,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Returns the next wider place. Work does not reach beyond its top-level directory, however many of them are busy.
+    /// Returns the next wider scope. Work does not reach beyond its top-level directory, however many of them are busy.
     fn wider(self, lane: LaneKind) -> Option<Self> {
         let (path, reach) = match self.reach {
             Reach::File => (key::parent(self.path)?, Reach::Files),
