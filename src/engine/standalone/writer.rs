@@ -367,7 +367,7 @@ impl StandaloneEngine {
     /// If the log is full, blocks until a snapshot has freed space in it. This applies backpressure to new
     /// writes.
     pub(super) fn wait_for_log_space(&self, writer: &mut MutexGuard<'_, Writer>) {
-        while writer.replica.is_blocked() {
+        while writer.replica.has_delayed_writes() {
             self.job_finished.wait(writer);
         }
     }

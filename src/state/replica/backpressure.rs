@@ -1,16 +1,16 @@
 //! Backpressure: which writes the replica accepts, delays or refuses when the log or the disk is full.
 //!
 //! Log segments and snapshots are prepared on other threads, and a member of a cluster never waits for them
-//! during a step. If such work is about to provide space, a proposal is *blocked*: it waits in a queue. If no
+//! during a step. If such work is about to provide space, a proposal is *delayed*: it waits in a queue. If no
 //! space is to be expected, the proposal is refused.
 //!
 //! ```text
 //!                               Ready       NotYet                             Full
-//!   a proposal, a Forward ──►   accepted    blocked until a flush finds space  refused
+//!   a proposal, a Forward ──►   accepted    delayed until a flush finds space  refused
 //!   an Append             ──►   accepted    entries dropped, leader told       entries dropped, leader told
 //! ```
 //! A full log accepts only commands that free space, such as deletes. A leader whose log is full is
-//! replaced by a member with space, and blocks other writes until then. If too few members have space, the
+//! replaced by a member with space, and delays other writes until then. If too few members have space, the
 //! leader refuses these writes, and reports the reason to all members.
 
 use std::collections::VecDeque;
@@ -44,20 +44,20 @@ pub(super) struct MissingEntry {
 
 /// Proposals that wait for space, in the order of their arrival.
 #[derive(Debug, Default)]
-pub(super) struct BlockedProposals {
-    waiting: VecDeque<BlockedWrite>,
+pub(super) struct DelayedProposals {
+    waiting: VecDeque<DelayedWrite>,
     commands: usize,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum BlockedWrite {
+enum DelayedWrite {
     Proposed(Vec<CallerProposal>),
     Forwarded(Envelope),
 }
 
-impl BlockedProposals {
-    /// Returns the number of blocked commands from local callers. Commands forwarded by peers are not
+impl DelayedProposals {
+    /// Returns the number of delayed commands from local callers. Commands forwarded by peers are not
     /// counted.
     pub(super) fn len(&self) -> usize {
         self.commands
@@ -67,8 +67,8 @@ impl BlockedProposals {
         self.waiting.is_empty()
     }
 
-    fn push(&mut self, waiting: BlockedWrite, bytes: usize) {
-        if let BlockedWrite::Proposed(all) = &waiting {
+    fn push(&mut self, waiting: DelayedWrite, bytes: usize) {
+        if let DelayedWrite::Proposed(all) = &waiting {
             self.commands += all.len();
         }
         self.waiting.push_back(waiting);
@@ -96,7 +96,7 @@ impl Replica {
                 SpaceAvailability::Ready => {}
                 SpaceAvailability::NotYet => {
                     if self.may_block(bytes) {
-                        self.blocked.push(BlockedWrite::Forwarded(envelope), bytes);
+                        self.delayed.push(DelayedWrite::Forwarded(envelope), bytes);
                     }
                     return;
                 }
@@ -197,7 +197,7 @@ impl Replica {
             // Let the write through, because a stopped Raft core refuses it anyway.
             return SpaceAvailability::Ready;
         }
-        if !self.blocked.is_empty() {
+        if !self.delayed.is_empty() {
             return SpaceAvailability::NotYet;
         }
 
@@ -225,8 +225,8 @@ impl Replica {
     }
 
     /// Whether any proposals are waiting for space in the log. If so, new proposals queue up behind them.
-    pub(crate) fn is_blocked(&self) -> bool {
-        !self.blocked.is_empty()
+    pub(crate) fn has_delayed_writes(&self) -> bool {
+        !self.delayed.is_empty()
     }
 
     /// Proposes commands together, or one by one if the log has no space for all of them.
@@ -250,7 +250,7 @@ impl Replica {
             // A proposal that expires keys can be dropped, because the next tick makes it again.
             SpaceAvailability::NotYet if !has_caller => {}
             SpaceAvailability::NotYet if self.may_block(bytes) => {
-                self.blocked.push(BlockedWrite::Proposed(Vec::from_iter(all)), bytes)
+                self.delayed.push(DelayedWrite::Proposed(Vec::from_iter(all)), bytes)
             }
             SpaceAvailability::NotYet => {
                 for (token, _) in all {
@@ -296,21 +296,21 @@ impl Replica {
     /// Whether [`Replica::propose`] would pass `command` to Raft right now.
     pub(super) fn has_space_for(&mut self, command: &[u8]) -> bool {
         let bytes = command.len() + 2 * ENTRY_OVERHEAD_BYTES;
-        self.blocked.is_empty() && matches!(self.space(bytes, WriteClass::Ordinary), SpaceAvailability::Ready)
+        self.delayed.is_empty() && matches!(self.space(bytes, WriteClass::Ordinary), SpaceAvailability::Ready)
     }
 
     /// Whether `bytes` more bytes fit into the queue of proposals that wait for space. The queue uses Raft's
     /// limit for uncommitted bytes, but an empty queue accepts any size.
     fn may_block(&self, bytes: usize) -> bool {
-        self.blocked.is_empty() || (self.blocked.bytes + bytes) as u64 <= self.config.raft.uncommitted_bytes
+        self.delayed.is_empty() || (self.delayed.bytes + bytes) as u64 <= self.config.raft.uncommitted_bytes
     }
 
     /// Retries the proposals that are waiting for log space, in order. A proposal is refused if its deadline
     /// has passed, and queued again if it still has to wait.
-    pub(super) fn retry_blocked(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
-        for waiting in std::mem::take(&mut self.blocked).waiting {
+    pub(super) fn retry_delayed(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
+        for waiting in std::mem::take(&mut self.delayed).waiting {
             match waiting {
-                BlockedWrite::Proposed(mut all) => {
+                DelayedWrite::Proposed(mut all) => {
                     let time = self.raft.deadline_time(now);
                     let is_late = |(_, proposal): &mut (_, raft::Proposal)| {
                         proposal.deadline.is_some_and(|deadline| deadline < time)
@@ -330,15 +330,15 @@ impl Replica {
                         self.propose_now(now, all, outputs);
                     }
                 }
-                BlockedWrite::Forwarded(envelope) => self.receive(now, envelope, outputs),
+                DelayedWrite::Forwarded(envelope) => self.receive(now, envelope, outputs),
             }
         }
     }
 
     /// Refuses all proposals that are waiting for log space. Called when the member stops or its log fails.
-    pub(super) fn refuse_blocked(&mut self, outputs: &mut dyn Outputs) {
-        for waiting in std::mem::take(&mut self.blocked).waiting {
-            if let BlockedWrite::Proposed(all) = waiting {
+    pub(super) fn refuse_delayed(&mut self, outputs: &mut dyn Outputs) {
+        for waiting in std::mem::take(&mut self.delayed).waiting {
+            if let DelayedWrite::Proposed(all) = waiting {
                 for (token, _) in all {
                     respond(token, CallerResponse::Refused(ProposalError::Stopped), outputs);
                 }

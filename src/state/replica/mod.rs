@@ -364,7 +364,7 @@ pub struct Replica {
     open_requests: invariants::OpenRequests,
     snapshots: snapshots::Snapshots,
     early_snapshots: snapshots::EarlySnapshots,
-    blocked: backpressure::BlockedProposals,
+    delayed: backpressure::DelayedProposals,
     /// The leader's entry that did not fit into this member's log. Until the entry fits, the leader is told
     /// to send no entries.
     missing: Option<backpressure::MissingEntry>,
@@ -460,7 +460,7 @@ impl Replica {
     /// Returns the number of proposals that wait for a response.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.proposals.len() + self.blocked.len()
+        self.proposals.len() + self.delayed.len()
     }
 
     /// Whether `member` is known to have been active in the cluster, because one of its proposals was applied

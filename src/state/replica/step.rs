@@ -117,8 +117,8 @@ impl Replica {
     fn start_due_work(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
 
-        if self.is_blocked() {
-            self.retry_blocked(now, outputs);
+        if self.has_delayed_writes() {
+            self.retry_delayed(now, outputs);
         }
 
         // A snapshot mark is fsynced even if fsyncs are deferred, because the log cannot shrink until the
@@ -262,7 +262,7 @@ impl Replica {
         for token in self.proposals.take_all() {
             respond(Some(token), CallerResponse::Unknown, outputs);
         }
-        self.refuse_blocked(outputs);
+        self.refuse_delayed(outputs);
         outputs.push(ReplicaOutput::Failed(error));
         Some(raft::Input::PersistFailed)
     }
@@ -471,7 +471,7 @@ impl Replica {
                 for token in self.proposals.take_all() {
                     respond(Some(token), CallerResponse::Unknown, outputs);
                 }
-                self.refuse_blocked(outputs);
+                self.refuse_delayed(outputs);
                 outputs.push(ReplicaOutput::Stopped(stop));
             }
             RaftOutput::Fault { member, what } => outputs.push(ReplicaOutput::Fault { member, what }),
