@@ -64,6 +64,9 @@ pub(crate) const SECRET_MARKS_NAME: &str = "_secrets";
 /// The hidden file in which settings record what the stored keys of its directory refer to.
 pub(crate) const BINDING_NAME: &str = "_binding";
 
+/// The hidden file in which `first_values` of version 0.11 lists the fields that have had a value.
+pub(crate) const FIRST_VALUES_NAME: &str = "_first_values";
+
 /// Reason why a text is not a valid key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

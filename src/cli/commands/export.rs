@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 
-use crate::base::model::key::SECRET_MARKS_NAME;
+use crate::base::model::key::{FIRST_VALUES_NAME, SECRET_MARKS_NAME};
 use crate::base::node::list::item_rank;
 use crate::cli::args::{Export, TextFormat};
-use crate::cli::bookkeeping::{FIELD_RECORD_NAME, is_hidden, is_settings_record};
+use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::count;
@@ -338,7 +338,7 @@ impl Exporter<'_> {
     /// application's own file. With its binding, a directory is written as a map. The binding also tells an empty
     /// list from an empty map.
     fn remove_settings_records(&self, children: &mut Children) {
-        children.remove(FIELD_RECORD_NAME);
+        children.remove(FIRST_VALUES_NAME);
         let Some(binding) = children.remove(BINDING_NAME) else { return };
 
         let has_items = !children.is_empty() && children.keys().all(|name| item_rank(name).is_some());
