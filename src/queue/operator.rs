@@ -10,9 +10,8 @@ use crate::base::model::edit::Attribution;
 use crate::engine::Retries;
 use crate::error::Error;
 use crate::state::tree::{AttributedTransaction, Check, Command, Purpose, Transaction};
-use crate::store::{Store, Waiter};
+use crate::store::{Store, Waiter, current_run};
 use crate::typed::convert::names;
-use crate::typed::table::refuse_write_in_transaction;
 
 /// Changes the tasks of one queue, whatever their type.
 pub(crate) struct Operator {
@@ -50,7 +49,7 @@ impl<T> Queue<T> {
     }
 
     fn operator(&self) -> Result<Operator, Error> {
-        refuse_write_in_transaction(self.store())?;
+        current_run::refuse_write(self.store())?;
         let dispatcher = Arc::clone(self.shared.dispatcher()?);
         Ok(Operator {
             store: self.store().clone(),

@@ -13,14 +13,16 @@ use super::handle::Handle;
 use super::limits::Limits;
 use super::{
     BackupInfo, Builder, Delete, IntoValue, Put, Status, Transaction, View, Waiter, WatchBuilder, WeakStore,
-    canonical, parse,
+    canonical, current_run, parse,
 };
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::engine::{Engine, StandaloneEngine};
+use crate::engine::{Engine, Outcome, Pending, StandaloneEngine};
 use crate::error::Error;
+use crate::state::replica::WriteResult;
+use crate::state::tree::Command;
 
 /// Handle of a store: a tree of keys with watches, TTLs and a log.
 ///
@@ -217,6 +219,9 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let text = key.as_ref();
+        if current_run::is_running() {
+            return current_run::get(self, text);
+        }
 
         // Fast path: files can be looked up by their full key. A hit proves that `text` is a valid key in
         // canonical form, so nothing has to be checked.
@@ -226,7 +231,8 @@ impl Store {
         }
     }
 
-    /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key.
+    /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key. It takes no
+    /// part in a transaction.
     pub(crate) fn check_key_and_get(&self, text: &str) -> Result<Node, Error> {
         self.engine().check_has_data()?;
         let tree = self.engine().tree();
@@ -357,7 +363,7 @@ impl Store {
     /// acknowledged before the call. This blocks for one round trip to a quorum, which concurrent calls
     /// share.
     ///
-    /// On a standalone store, this is the same as [`Store::get`].
+    /// On a standalone store, this is the same as [`Store::get`], except that it takes no part in [a transaction](Store::transact).
     ///
     /// # Errors
     ///
@@ -375,7 +381,7 @@ impl Store {
             return Waiter::new(mirror.node(parse(key.as_ref())?)).wait();
         }
         self.engine().wait_for_linearizable_read()?;
-        self.get(key)
+        self.check_key_and_get(key.as_ref())
     }
 }
 
@@ -607,7 +613,7 @@ impl Store {
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            store.get(key)
+            store.check_key_and_get(&key)
         })
     }
 
@@ -642,8 +648,22 @@ impl Store {
     }
 }
 
-// Checks that the request builders share.
+// What the request builders share.
 impl Store {
+    /// Makes the write of a [`Put`], a [`Delete`] or a [`Transaction`], and waits for its result.
+    #[inline]
+    pub(super) fn write_plain(&self, command: Command) -> Result<WriteResult, Error> {
+        current_run::note_plain_write(self, &command);
+        self.engine().write(command)
+    }
+
+    /// Like [`Store::write_plain`], but does not wait.
+    #[inline]
+    pub(super) fn submit_plain<T: Outcome>(&self, command: Command) -> Pending<T> {
+        current_run::note_plain_write(self, &command);
+        self.engine().submit(command)
+    }
+
     pub(crate) fn limits(&self) -> Limits<'_> {
         Limits(self.engine().config())
     }

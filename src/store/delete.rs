@@ -80,14 +80,14 @@ impl<'a> Delete<'a> {
     /// - Otherwise the errors of [`Store::set`].
     pub fn send(self) -> Result<Arc<Change>, Error> {
         let store = self.store;
-        store.engine().write(self.operation()?.into()).map(FromWriteResult::from_write_result)
+        store.write_plain(self.operation()?.into()).map(FromWriteResult::from_write_result)
     }
 
     /// Submits the delete and returns at once. See [`Put::submit`](super::Put::submit).
     pub fn submit(self) -> Pending<Arc<Change>> {
         let store = self.store;
         match self.operation() {
-            Ok(operation) => store.engine().submit(operation.into()),
+            Ok(operation) => store.submit_plain(operation.into()),
             Err(error) => Pending::ready(Err(error)),
         }
     }

@@ -12,6 +12,7 @@
 //! | opening a store | `builder.rs`; `cluster_builder.rs` for a member, `connect.rs` for a mirror |
 //! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
+//! | closures that read, modify and write | `attempt.rs`, `current_run.rs` |
 //! | undoing edits | `undo.rs`, `revert.rs`, `parts.rs` |
 //! | administration | `status.rs`, `readiness.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
 //! | waiting, and the lifetime of a handle | `waiter.rs`, `receiver.rs`, `handle.rs` |
@@ -27,6 +28,7 @@ mod cluster;
 mod cluster_builder;
 #[cfg(feature = "connect")]
 mod connect;
+pub(crate) mod current_run;
 mod delete;
 mod handle;
 mod history;

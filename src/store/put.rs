@@ -174,7 +174,7 @@ impl<'a> Put<'a> {
     /// each other.
     pub fn send(self) -> Result<Arc<Change>, Error> {
         let store = self.store;
-        store.engine().write(self.operation()?.into()).map(FromWriteResult::from_write_result)
+        store.write_plain(self.operation()?.into()).map(FromWriteResult::from_write_result)
     }
 
     /// Submits the write and returns at once, so that one thread can keep hundreds of durable writes in
@@ -188,7 +188,7 @@ impl<'a> Put<'a> {
     pub fn submit(self) -> Pending<Arc<Change>> {
         let store = self.store;
         match self.operation() {
-            Ok(operation) => store.engine().submit(operation.into()),
+            Ok(operation) => store.submit_plain(operation.into()),
             Err(error) => Pending::ready(Err(error)),
         }
     }

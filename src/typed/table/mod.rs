@@ -16,7 +16,6 @@
 //! | [`changes`] | follows each change |
 //! | [`single_value`] | encodes an announced entry as one file |
 //! | [`codec`], [`unknown`] | convert values, and keep the fields that a type does not know |
-//! | [`current_run`] | handles the calls that bypass `txn` inside a closure |
 //! | [`overdue`] | refuses expired entries while the store is cut off |
 //! | [`secret_marks`] | records which fields are secret |
 //!
@@ -30,7 +29,6 @@
 
 mod changes;
 mod codec;
-mod current_run;
 mod edit_result;
 mod insert;
 mod iter;
@@ -57,7 +55,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{Purpose, Role};
-use crate::store::{IntoValue, Store, Waiter, parse};
+use crate::store::{IntoValue, Store, Waiter, current_run, parse};
 use crate::typed::convert::content::Content;
 use codec::EntryCodec;
 use insert::Insert;
@@ -65,7 +63,6 @@ use iter::EntryReader;
 use replacement::Expiry;
 
 pub use changes::{Changes, ChangesIter, TableEvent};
-pub(crate) use current_run::refuse_write as refuse_write_in_transaction;
 pub use edit_result::EditResult;
 pub use iter::TableIter;
 pub use transact::Transact;
@@ -379,7 +376,7 @@ impl<T: PartialEq> Table<T> {
     }
 
     fn missing_marks(&self, content: &Content) -> Vec<Key> {
-        secret_marks::missing(&self.dir, content, |key| self.store.get(key).ok())
+        secret_marks::missing(&self.dir, content, |key| self.store.check_key_and_get(key).ok())
     }
 
     /// Atomically replaces the entry `name` with what `edit` makes of it, and returns the result of `edit`. `None`

@@ -55,10 +55,9 @@ pub(super) fn has_secret(content: &Content) -> bool {
 /// not know that the value is secret.
 pub(super) fn without_secret(store: &WeakStore, entry: &Node, error: Error) -> Error {
     let Error::Unreadable { key, .. } = &error else { return error };
-    let marks = entry
-        .key()
-        .parent()
-        .and_then(|dir| store.upgrade_in_background()?.get(dir.join(SECRET_MARKS_NAME).ok()?).ok());
+    let marks = entry.key().parent().and_then(|dir| {
+        store.upgrade_in_background()?.check_key_and_get(&dir.join(SECRET_MARKS_NAME).ok()?).ok()
+    });
     let is_marked = |name: &str| marks.as_ref().is_some_and(|marks| marks.child(name).is_some());
     let is_secret = |node: &Node| {
         let field = key::below(node.key(), entry.key()).and_then(|below| key::parts(below).next());

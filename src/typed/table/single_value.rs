@@ -1,11 +1,11 @@
 //! Encodes an entry as one file, because a lease keeps only files alive. An entry with fields becomes JSON.
 
-use super::{Table, current_run, secret_marks};
+use super::{Table, secret_marks};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::store::Store;
+use crate::store::{Store, current_run};
 use crate::typed::convert::content::{BUILT_INDEX, Content, Leaf, LeafKind};
 use crate::typed::convert::json;
 

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use super::{TableTransaction, current_run};
+use super::TableTransaction;
 use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::store::attempt::{Attempt, Run};
-use crate::store::{Store, Waiter, block_for, block_on};
+use crate::store::{Store, Waiter, block_for, block_on, current_run};
 
 /// # Change several entries together
 impl Store {
@@ -19,11 +19,13 @@ impl Store {
     /// error, nothing is written. Transactions behave as if they ran one at a time, through any member or mirror.
     ///
     /// `body` starts after a linearizable read, and runs in the thread or task that waits, without any lock. It runs
-    /// again if another writer changes what it has read, so it should have no side effects. A read such as `table.get` inside
-    /// `body` takes part, too, unless `body` has written that entry. A write such as `table.insert` fails there.
+    /// again if another writer changes what it has read, so it should have no side effects. A read such as `table.get` or
+    /// `store.get` inside `body` takes part, too, but does not see the writes of `txn`. The renewal of a TTL counts as a change. To read a
+    /// busy key without taking part, use [`Store::view`]. Write only through `txn`: `table.insert` fails there, and `store.set` takes
+    /// effect in each run.
     ///
     /// The callers of one store that conflict take turns. Each runs on the result of the earlier ones, without waiting for their
-    /// commits, so they share an fsync. A result or an error of `body` is returned only once all that it has read is committed.
+    /// commits, so they share an fsync, unless they read the contended key with `store.get`. A result or an error of `body` is returned only once all that it has read is committed.
     ///
     /// Keep `body` quick. Beside a writer of its keys that never pauses, it succeeds if it takes up to a millisecond and that
     /// writer uses the same store. In a cluster, all runs share one request timeout.

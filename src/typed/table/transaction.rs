@@ -9,7 +9,6 @@ use std::ops::RangeBounds;
 use std::{fmt, iter, ptr};
 
 use super::EditResult;
-use super::current_run::{self, CurrentRun};
 use super::iter::EntryReader;
 use super::replacement::{Expiry, Replacement, add_marks};
 use super::unknown::{EntryUpdate, with_descendants};
@@ -19,6 +18,7 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{self, AttributedTransaction, Check, Command, Delete, Operation, Purpose, Role};
+use crate::store::current_run::{self, CurrentRun, DirectReads};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
 
@@ -97,8 +97,14 @@ impl TableTransaction {
     pub(super) fn run<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> R {
         let run = CurrentRun::begin(&self.store, &self.view);
         let result = body(self);
-        for key in run.end() {
-            self.keys.entry(key).or_insert(KeyUse::Read);
+        match run.end() {
+            DirectReads::Keys(keys) => {
+                for key in keys {
+                    self.keys.entry(key).or_insert(KeyUse::Read);
+                }
+            }
+            // A run on a prediction that writes nothing is repeated on committed data.
+            DirectReads::Inconsistent => self.operations.clear(),
         }
         result
     }
@@ -395,7 +401,7 @@ impl TableTransaction {
         self.add_operations(operations)?;
         self.keys.insert(key.clone(), key_use);
         self.unapplied.insert(key.clone(), ());
-        current_run::note_write(&self.store, key);
+        current_run::note_table_write(&self.store, key);
         Ok(())
     }
 

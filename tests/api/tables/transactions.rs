@@ -237,6 +237,75 @@ fn a_direct_read_inside_a_closure_takes_part_unlike_a_peek() {
 }
 
 #[test]
+fn a_plain_read_inside_a_closure_takes_part_unlike_that_of_a_view() {
+    type Read = fn(&Store) -> bool;
+    let reads: [(Read, bool); 6] = [
+        (|store| store.get("/flags/frozen").is_ok(), true),
+        (|store| store.get("flags//frozen/").is_ok(), true),
+        (|store| store.get_as::<bool>("/flags/frozen").unwrap().is_some(), true),
+        (|store| store.list("/flags").is_ok(), true),
+        (|store| store.view().get("/flags/frozen").is_ok(), false),
+        (|store| store.get_latest("/flags/frozen").is_ok(), false),
+    ];
+    for (is_frozen, takes_part) in reads {
+        let store = any_store();
+        let results = store.table(DIR).unwrap();
+        let mut is_first_run = true;
+        let copy = store.transact(|txn| {
+            let seen = is_frozen(&store);
+            if std::mem::take(&mut is_first_run) {
+                super::as_rival(|| store.set("/flags/frozen", true))?;
+                assert_eq!(is_frozen(&store), !takes_part, "a run reads one state of the store");
+            }
+            txn.insert(&results, "seen", &seen)
+        });
+        copy.wait().unwrap();
+        assert_eq!(results.get("seen").unwrap(), Some(takes_part));
+    }
+}
+
+#[test]
+fn a_closure_does_not_conflict_with_its_own_plain_write() {
+    let store = any_store();
+    let results = store.table(DIR).unwrap();
+    let count_runs = store.transact(|txn| {
+        let runs = store.get_as::<u32>("/runs")?.unwrap_or(0) + 1;
+        store.set("/runs", runs)?;
+        assert_eq!(store.get_as("/runs")?, Some(runs));
+
+        // The reads of other keys still take part.
+        if store.get("/flags/frozen").is_err() {
+            super::as_rival(|| store.set("/flags/frozen", true))?;
+        }
+        txn.insert(&results, "runs", &runs)
+    });
+    count_runs.wait().unwrap();
+    assert_eq!(results.get("runs").unwrap(), Some(2));
+}
+
+/// The callers take turns, so some runs see a prediction.
+#[test]
+fn contended_closures_that_read_with_get_lose_no_increment() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let table = store.table::<u32>(DIR).unwrap();
+    let key = table.key("count").unwrap();
+    let increment = || {
+        let call = store.transact(|txn| {
+            let count = store.get_as::<u32>(&key)?.unwrap_or(0);
+            txn.insert(&table, "count", &(count + 1))
+        });
+        call.wait().unwrap();
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| (0..10).for_each(|_| increment()));
+        }
+    });
+    assert_eq!(table.get("count").unwrap(), Some(80));
+}
+
+#[test]
 fn a_reader_that_loses_against_inserts_keeps_no_update_from_its_turn() {
     let store = Store::in_memory();
     let (table, totals) = (store.table::<u32>(DIR).unwrap(), store.table("/totals").unwrap());
