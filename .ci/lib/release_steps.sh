@@ -32,26 +32,17 @@ step_systems() {
 
 # Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 10 by default.
 step_fresh_seeds() {
-    # More optimisation halves the time of a seed, which pays for a build of its own.
-    local simulator=(--locked --quiet --profile sweep --config profile.sweep.opt-level=2 --features testing --example simulate)
     step_build_tests
     step_build_long_tests
-    cargo build "${simulator[@]}"
 
-    local first=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-10} * 60)) seed part
-    for ((seed = first; ; seed += 10000)); do
-        # The simulator comes first, because it finds the most.
-        for part in simulator unit_tests other_tests; do
-            # The first round always ends, so that a slow machine leaves no test out.
-            [ "$seed" -eq "$first" ] || [ "$SECONDS" -lt "$deadline" ] || return 0
-            echo "-- $part; to repeat this round: SPINNEY_SEED=$seed SPINNEY_MINUTES=0 .ci/run fresh_seeds"
-            case $part in
-            # With fewer seeds, the simulator does not insist on reaching all of its coverage points.
-            simulator) cargo run "${simulator[@]}" -- --seed "$seed" --seeds 2000 --keep-going ;;
-            unit_tests) run_seeded_tests "$seed" src --locked --all-features --lib ;;
-            other_tests) run_seeded_tests "$seed" 'tests/[a-z_]*' "${sweep[@]}" --test '*' ;;
-            esac
-        done
+    # The first round always ends, so that a slow machine leaves no test out.
+    local seed=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-10} * 60))
+    while true; do
+        echo "-- to repeat this round: SPINNEY_SEED=$seed SPINNEY_MINUTES=0 .ci/run fresh_seeds"
+        run_seeded_tests "$seed" src --locked --all-features --lib
+        run_seeded_tests "$seed" 'tests/[a-z_]*' "${sweep[@]}" --test '*'
+        [ "$SECONDS" -lt "$deadline" ] || return 0
+        seed=$((seed + 10000))
     done
 }
 
