@@ -241,7 +241,7 @@ fn a_plain_read_inside_a_closure_takes_part_unlike_that_of_a_view() {
     type Read = fn(&Store) -> bool;
     let reads: [(Read, bool); 6] = [
         (|store| store.get("/flags/frozen").is_ok(), true),
-        (|store| store.get("flags//frozen/").is_ok(), true),
+        (|store| store.get("flags/frozen/").is_ok(), true),
         (|store| store.get_as::<bool>("/flags/frozen").unwrap().is_some(), true),
         (|store| store.list("/flags").is_ok(), true),
         (|store| store.view().get("/flags/frozen").is_ok(), false),
