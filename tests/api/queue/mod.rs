@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -359,7 +358,7 @@ fn workers_on_members_and_a_mirror_share_a_backlog() {
             held.inspect(|held| finish(store, held).unwrap()).map(|held| (*held.task(), held.attempts())),
         )
     };
-    let mut finished = thread::scope(|scope| {
+    let mut finished = std::thread::scope(|scope| {
         stores
             .each_ref()
             .map(|store| scope.spawn(|| work(store)))
