@@ -89,7 +89,7 @@ impl Keys {
     }
 }
 
-fn decoded(name: &str) -> String {
+pub(super) fn decoded(name: &str) -> String {
     name.replace("%2F", "/").replace("%25", "%")
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::Value;
 use spinney::Store;
 use spinney::settings::Live;
 
-use super::layers::{DIR, Keys, Layers, NEWER};
+use super::layers::{DIR, Keys, Layers, NEWER, decoded};
 use super::shapes::SECRET;
 use super::{Settings, are_nested, current_names, files};
 use crate::settings::keys::Api;
@@ -65,7 +66,8 @@ pub(super) fn check<T: Settings>(
     let listed = plain_paths(paths("keys"));
     // A `null` in a file is no key.
     let is_null = |path: &str| {
-        layers.file.as_ref().and_then(|file| file.pointer(path)).is_some_and(serde_json::Value::is_null)
+        let find = |file| path.split('/').skip(1).try_fold(file, |dir: &Value, name| dir.get(decoded(name)));
+        layers.file.as_ref().and_then(find).is_some_and(Value::is_null)
     };
     for path in value.keys().filter(|path| (!is_buffered || origin(path).is_some()) && !is_null(path)) {
         assert!(has(&listed, path), "invariant 5: {path} is not listed\n{}", context());
