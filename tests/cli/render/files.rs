@@ -175,10 +175,10 @@ fn a_file_keeps_its_acl_and_gains_none_from_its_directory() {
     use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
 
     const ACCESS: &str = "system.posix_acl_access";
-    /// Returns the attribute for `user::rw-, user:USER:r--, group::---, mask::r--, other::---`.
-    fn acl_for(user: u32) -> Vec<u8> {
+    /// Returns the attribute for `user::OWNER, user:USER:r--, group::---, mask::r--, other::---`.
+    fn acl_for(owner: u16, user: u32) -> Vec<u8> {
         let mut acl = 2_u32.to_le_bytes().to_vec();
-        for (tag, permissions) in [(1_u16, 6_u16), (2, 4), (4, 0), (16, 4), (32, 0)] {
+        for (tag, permissions) in [(1_u16, owner), (2, 4), (4, 0), (16, 4), (32, 0)] {
             acl.extend([tag.to_le_bytes(), permissions.to_le_bytes()].concat());
             acl.extend(if tag == 2 { user } else { u32::MAX }.to_le_bytes());
         }
@@ -193,17 +193,19 @@ fn a_file_keeps_its_acl_and_gains_none_from_its_directory() {
         (acl, fs::metadata(&out).unwrap().permissions().mode() & 0o777)
     };
     site.write("out", "old");
-    if setxattr(&out, ACCESS, &acl_for(33), XattrFlags::empty()).is_err() {
+    if setxattr(&out, ACCESS, &acl_for(0o6, 33), XattrFlags::empty()).is_err() {
         return crate::skipped("a file system with ACLs");
     }
-    setxattr(site.directory.path(), "system.posix_acl_default", &acl_for(34), XattrFlags::empty()).unwrap();
+    // Without `x`, only root could enter a new directory.
+    let inherited = acl_for(0o7, 34);
+    setxattr(site.directory.path(), "system.posix_acl_default", &inherited, XattrFlags::empty()).unwrap();
 
     let watching = site.watch(&[]);
     site.wait_for("out", "port 80");
-    assert_eq!(access(), (Some(acl_for(33)), 0o640));
+    assert_eq!(access(), (Some(acl_for(0o6, 33)), 0o640));
     fs::remove_file(&out).unwrap();
     site.wait_for("out", "port 80");
-    assert_eq!(access(), (Some(acl_for(33)), 0o640));
+    assert_eq!(access(), (Some(acl_for(0o6, 33)), 0o640));
     drop(watching);
 
     removexattr(&out, ACCESS).unwrap();
