@@ -1,7 +1,8 @@
 //! [`Dispatcher`]: runs the [`Matcher`] of one queue in one store, with a watch and two timers.
 //!
-//! The watch serves all workers of the queue. Its callback does not depend on any of them being polled. The timers are set only
-//! while tasks are being claimed or ended, or a worker waits for a delayed task, so an idle queue wakes no thread.
+//! The watch serves all workers of the queue. Its callback does not depend on any of them being polled. It pauses while
+//! all workers are busy, because each change would wake a thread. The timers are set only while tasks are being claimed or ended,
+//! or a worker waits for a delayed task, so an idle queue wakes no thread.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -171,7 +172,7 @@ impl Dispatcher {
         ttl: Duration,
         waker: Option<&Waker>,
     ) -> Poll<Result<Reserved, Error>> {
-        // The view is taken under the lock, so the callback of any later change finds the waker.
+        // The view is taken and the watch resumed under the lock, so the callback of any later change finds the waker.
         let mut current = self.current();
         if current.state.is_closed {
             return Poll::Ready(Err(Error::Closed));
@@ -275,6 +276,10 @@ impl Dispatcher {
         if state.next_tick.is_none() && (state.matcher.needs_tick() || state.contenders.needs_sweep()) {
             state.next_tick = engine.timers().after(TICK, self.action(Self::tick)).ok();
         }
+        // If no call waits for a change, the tick follows it soon enough.
+        self.pause_watch(
+            !state.is_closed && !state.matcher.has_sleeping_calls() && state.next_tick.is_some(),
+        );
 
         // A waker runs the application's code.
         drop(state);
@@ -304,14 +309,13 @@ impl Dispatcher {
         wake_all(woken);
     }
 
-    /// Follows a change of the queue, unless no call waits for it and a tick will do so.
+    /// Call this under the lock of the state, so that the last decision counts.
+    fn pause_watch(&self, is_paused: bool) {
+        self.subscription.get().iter().for_each(|subscription| subscription.set_paused(is_paused));
+    }
+
     fn on_change(self: &Arc<Self>) {
-        let state = self.state.lock();
-        let is_needed = state.matcher.has_sleeping_calls() || state.next_tick.is_none();
-        drop(state);
-        if is_needed {
-            self.dispatch(self.current());
-        }
+        self.dispatch(self.current());
     }
 
     fn close(self: &Arc<Self>) {
@@ -320,6 +324,7 @@ impl Dispatcher {
             state.is_closed = true;
             state.alarm = None;
             state.next_tick = None;
+            self.pause_watch(false);
             let (woken, undone) = state.matcher.close();
             drop(state);
             self.returns.send(&self.store, undone, SubmitMode::Delayed);

@@ -30,6 +30,7 @@ struct CallbackTask {
     phase: Mutex<TaskPhase>,
     /// Locked while the callback runs or is dropped. `None` once the subscription has ended.
     work: Mutex<Option<CallbackWork>>,
+    is_paused: AtomicBool,
     is_cancelled: AtomicBool,
     is_finished: AtomicBool,
 }
@@ -61,6 +62,7 @@ impl Subscription {
             pool,
             phase: Mutex::new(TaskPhase::Waiting),
             work: Mutex::new(Some(CallbackWork { watch, callback })),
+            is_paused: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             is_finished: AtomicBool::new(false),
         });
@@ -73,6 +75,13 @@ impl Subscription {
     pub fn is_finished(&self) -> bool {
         self.task.is_finished.load(Ordering::Acquire)
     }
+
+    /// While a subscription is paused, its events stay in the watch, and only the first can wake a thread.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        if self.task.is_paused.swap(is_paused, Ordering::AcqRel) && !is_paused {
+            self.task.wake_by_ref();
+        }
+    }
 }
 
 impl CallbackTask {
@@ -80,6 +89,9 @@ impl CallbackTask {
     fn deliver(self: &Arc<Self>, work: &mut CallbackWork) -> Poll<()> {
         let waker = Waker::from(Arc::clone(self));
         while !self.is_cancelled.load(Ordering::Acquire) {
+            if self.is_paused.load(Ordering::Acquire) {
+                return Poll::Pending;
+            }
             match work.watch.poll_recv(&mut Context::from_waker(&waker)) {
                 Poll::Ready(Some(event)) => (work.callback)(event),
                 Poll::Ready(None) => break,

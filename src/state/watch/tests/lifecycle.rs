@@ -172,6 +172,29 @@ fn a_subscription_calls_back_in_order_until_it_is_dropped() {
 }
 
 #[test]
+fn a_paused_subscription_gets_its_events_when_it_resumes() {
+    let hub = hub(10);
+    let ((sender, seen), (go_on, may_go_on)) = (unbounded(), unbounded());
+    let subscription = begin(&hub, watch("/a")).on_event(move |event| {
+        sender.send(event.index().get()).unwrap();
+        _ = may_go_on.recv_timeout(TIMEOUT);
+    });
+    let subscription = subscription.unwrap();
+    for index in [1, 3, 5] {
+        let _ = publish(&hub, "/a", index);
+        assert_eq!(seen.recv_timeout(TIMEOUT), Ok(index));
+        subscription.set_paused(true);
+        go_on.send(()).unwrap();
+        let _ = publish(&hub, "/a", index + 1);
+        assert!(seen.recv_timeout(Duration::from_millis(5)).is_err());
+
+        subscription.set_paused(false);
+        assert_eq!(seen.recv_timeout(TIMEOUT), Ok(index + 1));
+        go_on.send(()).unwrap();
+    }
+}
+
+#[test]
 fn dropping_a_subscription_waits_for_the_running_callback() {
     let hub = hub(10);
     let calls = Arc::new(AtomicUsize::new(0));
