@@ -193,6 +193,11 @@ impl Lease {
         }
     }
 
+    /// See [`RenewerHandle::known_status`]. Returns `None` in a forked child.
+    pub(super) fn known_status(&self) -> Option<LeaseStatus> {
+        Some(self.0.handle().ok()?.known_status())
+    }
+
     /// Returns the single key of a lease that belongs to a lock. Returns `None` if the key has not appeared
     /// in the local data, or if the lease is lost.
     pub(super) fn only_key(&self) -> Option<Key> {

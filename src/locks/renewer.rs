@@ -38,6 +38,11 @@ pub(super) trait Backend {
     /// Returns the current time and this process's copy of the keys.
     fn now(&self) -> Now;
 
+    /// Returns the time alone, which takes no lock of the tree.
+    fn time(&self) -> Time {
+        self.now().time
+    }
+
     /// Submits a write without waiting for it. Writes are applied in the order in which they are submitted.
     fn submit(&self, transaction: Transaction) -> Self::Write;
 
@@ -380,6 +385,12 @@ impl<B: Backend> RenewerHandle<B> {
             let time = state.step(&self.renewer.backend, Input::Check(self.lease));
             state.ledger.status(self.lease, time)
         })
+    }
+
+    /// Returns the status by the clock and by what the ledger has seen so far, without a look at the keys.
+    pub(super) fn known_status(&self) -> LeaseStatus {
+        let time = self.renewer.backend.time();
+        self.renewer.state.lock().ledger.status(self.lease, time)
     }
 
     /// Returns the keys of the lease in sorted order.

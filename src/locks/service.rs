@@ -159,16 +159,15 @@ impl Backend for StoreBackend {
         let view = self.store.view();
         // Read the clocks after taking the view. If a key has expired in the view, the clocks then also show
         // that its TTL has elapsed, so it is not mistaken for a deleted key.
-        let (monotonic, wall) = self.store.engine().moment().readings(self.origin);
+        let time = self.time();
         let cluster = self.store.engine().identity().cluster;
         let is_mirror = self.store.engine().is_mirror();
-        Now {
-            time: Time { monotonic, wall },
-            root: view.root().clone(),
-            index: view.index(),
-            cluster,
-            is_mirror,
-        }
+        Now { time, root: view.root().clone(), index: view.index(), cluster, is_mirror }
+    }
+
+    fn time(&self) -> Time {
+        let (monotonic, wall) = self.store.engine().moment().readings(self.origin);
+        Time { monotonic, wall }
     }
 
     fn submit(&self, transaction: Transaction) -> Self::Write {

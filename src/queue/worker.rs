@@ -212,7 +212,7 @@ impl<T> Search<T> {
     async fn try_task(&mut self, reserved: Reserved) -> Result<Option<Claim<T>>, Error> {
         // Its renewals are overdue. If it expired with the claim on its way, the task would lose an attempt.
         if let ContenderChoice::Shared(lock) = &reserved.contender
-            && lock.remaining() < self.queue.claim_ttl / 2
+            && lock.remaining_if_stored() < self.queue.claim_ttl / 2
         {
             let lock = Arc::clone(lock);
             reserved.retire(&lock);
@@ -245,7 +245,7 @@ impl<T> Search<T> {
         let result = contender.write(self.queue.store(), write).await;
         if let ClaimContender::Shared { lock, .. } = &contender
             && (matches!(&result, Err(Error::CompareFailed { key, .. }) if key == lock.key())
-                || !lock.is_held())
+                || lock.remaining_if_stored().is_zero())
         {
             reserved.retire(lock);
             return Ok(None);

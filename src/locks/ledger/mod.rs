@@ -211,7 +211,7 @@ impl Ledger {
         self.next_tick.map(|timer| timer.left(now))
     }
 
-    /// Returns the status of `lease`. For an up-to-date result, first step the ledger with [`Input::Check`]
+    /// Returns the status of `lease`. To notice a deleted key, first step the ledger with [`Input::Check`]
     /// at the same time `now`.
     #[must_use]
     pub fn status(&self, lease: LeaseId, now: Time) -> LeaseStatus {
