@@ -73,7 +73,7 @@ pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_bac
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::timeline::RESTORE_INDEX_JUMP;
 pub use offline::timeline::{NewTimeline, backup_of};
-pub(crate) use pipeline::{Commit, HOLD_MAX, Prediction, Turn, wake_all};
+pub(crate) use pipeline::{Barge, Commit, HOLD_MAX, Prediction, Turn, wake_all};
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};

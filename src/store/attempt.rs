@@ -5,17 +5,21 @@
 //!                             ▲               │ a conflict, or other callers wait
 //!                             └─ wait for a turn ◄─┘
 //! ```
-//! A run without a turn reads committed data. A run with a turn reads a prediction: see `engine/pipeline`. Only its commit proves that
+//! Without a turn, a closure reads committed data. With a turn, it reads a prediction: see `engine/pipeline`. Only its commit proves that
 //! the prediction was right. So if it writes nothing, fails or panics, its outcome is discarded, and the closure runs again.
+//!
+//! If the key is contended already, a first run on committed data would be wasted. So the caller tries to barge as soon as it
+//! knows its key: before the run, or at the closure's first read.
 
 use std::future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Store, View, Waiter};
 use crate::base::model::codec;
 use crate::base::model::key::Key;
-use crate::engine::{Clock, Commit, Deadline, HOLD_MAX, Prediction, Turn};
+use crate::engine::{Barge, Clock, Commit, Deadline, HOLD_MAX, Prediction, Turn};
 use crate::error::Error;
 use crate::state::tree::{AttributedTransaction, Command};
 
@@ -54,7 +58,7 @@ pub(crate) struct Attempt {
     is_too_large: bool,
     /// The keys at which the closure has lost although it had the turn.
     keys_to_hold: Vec<Key>,
-    /// When the last run has begun, if it had a turn.
+    /// When the last run has begun, if it had queued for its turn.
     began: Option<Instant>,
     slow_runs: usize,
     slow_time: Duration,
@@ -69,9 +73,27 @@ pub(crate) enum Run<R, E> {
     Unconfirmed,
 }
 
+/// The turn that a closure has taken at its first read, and the prediction that it has read from then on.
+pub(crate) struct Barged {
+    turn: Turn,
+    prediction: Option<Prediction>,
+}
+
+impl Barged {
+    /// Returns the view for the rest of the run, unless `key` is not contended or its turn is taken.
+    pub(crate) fn at(store: &Store, key: &Key, view: &View) -> Option<(Self, View)> {
+        let Barge::Won(turn) = Turn::barge(store.engine(), key) else { return None };
+        let prediction = Some(turn.predict(store.engine())).filter(Prediction::is_ahead);
+        let view = match &prediction {
+            Some(prediction) => view.clone().predicted(prediction.root().clone(), prediction.index()),
+            None => store.view(),
+        };
+        Some((Self { turn, prediction }, view))
+    }
+}
+
 impl Attempt {
-    /// Prepares the first run. If the closure is known to write a `key` for which callers wait, it joins them at once, because
-    /// a run without the turn would be wasted.
+    /// Prepares the first run. If the closure is known to write a `key` that is contended, it takes the turn first.
     pub(crate) async fn first(store: Store, key: Option<Key>) -> Result<Self, Error> {
         let deadline = store.engine().deadline();
         let queue_deadline =
@@ -80,7 +102,7 @@ impl Attempt {
         if let Some(read) = store.engine().start_linearizable_read::<()>() {
             read.await?;
         }
-        let queued_key = key.and_then(|key| Turn::queue_for(store.engine(), &key));
+        let barge = key.map_or(Barge::Needless, |key| Turn::barge(store.engine(), &key));
         let mut attempt = Self {
             store,
             deadline,
@@ -95,10 +117,21 @@ impl Attempt {
             slow_runs: 0,
             slow_time: Duration::ZERO,
         };
-        if let Some(key) = queued_key {
-            attempt.take_turn(key, false).await?;
+        match barge {
+            Barge::Needless => {}
+            Barge::Won(turn) => attempt.turn = Some(turn),
+            Barge::Lost(key) => attempt.take_turn(key, false).await?,
         }
         Ok(attempt)
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Whether the next run may [barge](Barged::at).
+    pub(crate) fn may_barge(&self) -> bool {
+        self.runs == 0 && self.turn.is_none()
     }
 
     /// Runs `closure`, which returns its result, and its writes if it has any.
@@ -106,26 +139,36 @@ impl Attempt {
         &mut self,
         closure: impl FnOnce(&Store, View) -> Result<(R, Option<Command>), E>,
     ) -> Run<R, E> {
-        let view = self.view();
-        let outcome = match self.prediction {
-            None => closure(&self.store, view),
-            Some(_) => match catch_unwind(AssertUnwindSafe(|| closure(&self.store, view))) {
-                Ok(outcome @ Ok((_, Some(_)))) => outcome,
-                _ => return Run::Unconfirmed,
-            },
-        };
+        let view = self.begin_run();
+        let outcome = catch_unwind(AssertUnwindSafe(|| closure(&self.store, view)));
+        self.end_run(outcome, None)
+    }
+
+    /// Decides whether the `outcome` of a run counts. If it does and is a panic, that panic continues.
+    pub(crate) fn end_run<R, E>(
+        &mut self,
+        outcome: thread::Result<Result<(R, Option<Command>), E>>,
+        barged: Option<Barged>,
+    ) -> Run<R, E> {
+        if let Some(Barged { turn, prediction }) = barged {
+            self.turn = Some(turn);
+            self.prediction = prediction;
+        }
         match outcome {
-            Ok((result, Some(command))) => Run::Write(command, result),
-            outcome => Run::Done(outcome.map(|(result, _)| result)),
+            Ok(Ok((result, Some(command)))) => Run::Write(command, result),
+            _ if self.prediction.is_some() => Run::Unconfirmed,
+            Ok(outcome) => Run::Done(outcome.map(|(result, _)| result)),
+            Err(panic) => resume_unwind(panic),
         }
     }
 
-    fn view(&mut self) -> View {
+    /// Returns the view that the closure has to read.
+    pub(crate) fn begin_run(&mut self) -> View {
         self.runs += 1;
         self.prediction = None;
         let Some(turn) = &self.turn else { return self.store.view() };
         turn.hold(&self.keys_to_hold);
-        self.began = Some(Clock::instant());
+        self.began = turn.has_queued().then(Clock::instant);
 
         if !std::mem::take(&mut self.reads_committed) {
             self.prediction = Some(turn.predict(self.store.engine())).filter(Prediction::is_ahead);
@@ -143,7 +186,7 @@ impl Attempt {
 
     /// Prepares the run after an [unconfirmed](Run::Unconfirmed) one.
     pub(crate) fn run_again(mut self) -> Waiter<Option<Self>> {
-        // A caller that has queued before its first run may have nothing to write. It must not stop the chain to find that out.
+        // A caller that has had the turn for its first run may have nothing to write. It must not stop the chain to find that out.
         if self.runs == 1 {
             self.turn = None;
             self.began = None;

@@ -32,11 +32,11 @@ struct Run {
 
 impl Run {
     fn read_plainly(&mut self, store: &Store, key: Key) -> Result<Node, Error> {
-        let result = if !self.plain_writes.is_empty() {
+        let result = if self.view.is_predicted() {
+            self.read_committed(store, &key)
+        } else if !self.plain_writes.is_empty() {
             // The view lacks those writes.
             store.check_key_and_get(&key)
-        } else if self.view.is_predicted() {
-            self.read_committed(store, &key)
         } else {
             self.view.get(&key)
         };
@@ -108,6 +108,18 @@ impl Drop for CurrentRun {
 
 pub(crate) fn note_table_write(store: &Store, key: &Key) {
     with_run(store, |run| run.table_writes.insert(key.clone(), ()));
+}
+
+/// Whether the current closure has read and written nothing without `txn`.
+pub(crate) fn is_untouched(store: &Store) -> bool {
+    let is_untouched = |run: &mut Run| {
+        run.table_reads.is_empty() && run.plain_reads.is_empty() && run.plain_writes.is_empty()
+    };
+    with_run(store, is_untouched).unwrap_or(false)
+}
+
+pub(crate) fn replace_view(store: &Store, view: &View) {
+    with_run(store, |run| run.view = view.clone());
 }
 
 /// Inside a closure, makes its transaction depend on the entry or table at `key`, and returns the view to read from.

@@ -47,11 +47,11 @@ mod behind_a_refused_write {
         _parts: (spinney::settings::Guard, Mirror, Cluster),
     }
 
-    /// Polls `call` until its closure has run twice, and it waits for a write.
-    fn poll_two_runs(call: &mut (impl Future + Unpin), runs: &AtomicUsize) {
-        wait_until("the closure has run twice", || {
+    /// Polls `call` until its closure has run `count` times, and it waits for a write.
+    fn poll_runs(call: &mut (impl Future + Unpin), runs: &AtomicUsize, count: usize) {
+        wait_until("the closure has run", || {
             assert!(Pin::new(&mut *call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            runs.load(Ordering::SeqCst) >= 2
+            runs.load(Ordering::SeqCst) >= count
         });
     }
 
@@ -84,7 +84,7 @@ mod behind_a_refused_write {
                 }
                 txn.insert(&table, "hot", &PENDING)
             });
-            poll_two_runs(&mut write, &runs);
+            poll_runs(&mut write, &runs, 2);
             drop(write);
             Self { store, table, verdict, _parts: (guard, mirror, cluster) }
         }
@@ -92,7 +92,7 @@ mod behind_a_refused_write {
 
     #[test]
     fn a_closure_runs_on_the_write_in_flight_and_again_if_that_fails() {
-        for (passes, expected) in [(true, [1, PENDING].as_slice()), (false, &[1, PENDING, 1])] {
+        for (passes, expected) in [(true, [PENDING].as_slice()), (false, &[PENDING, 1])] {
             let Scene { store, table, verdict, _parts } = &Scene::new();
             let (runs, mut seen) = (AtomicUsize::new(0), Vec::new());
             let mut call = store.transact(|txn| {
@@ -100,12 +100,87 @@ mod behind_a_refused_write {
                 runs.fetch_add(1, Ordering::SeqCst);
                 add_one(txn, table)
             });
-            poll_two_runs(&mut call, &runs);
+            poll_runs(&mut call, &runs, 1);
 
             verdict.send(passes).unwrap();
             assert_eq!(call.wait().unwrap(), expected.last().unwrap() + 1);
             assert_eq!(seen, expected);
         }
+    }
+
+    #[test]
+    fn a_closure_that_has_read_something_else_first_keeps_its_view_for_that_run() {
+        for first in ["txn.get", "txn.peek", "table.get", "store.get"] {
+            let Scene { store, table, verdict, _parts } = &Scene::new();
+            let (runs, mut seen) = (AtomicUsize::new(0), Vec::new());
+            let mut call = store.transact(|txn| {
+                match first {
+                    "txn.get" => drop(txn.get(table, "other")?),
+                    "txn.peek" => drop(txn.peek(table, ..)?),
+                    "table.get" => drop(table.get("other")?),
+                    _ => drop(store.get("/counts/other")),
+                }
+                seen.extend(txn.get(table, "hot")?);
+                runs.fetch_add(1, Ordering::SeqCst);
+                add_one(txn, table)
+            });
+            poll_runs(&mut call, &runs, 2);
+
+            verdict.send(true).unwrap();
+            assert_eq!((call.wait().unwrap(), seen), (PENDING + 1, vec![1, PENDING]), "{first}");
+        }
+    }
+
+    #[test]
+    fn a_plain_read_after_a_plain_write_commits_only_what_it_has_seen() {
+        let Scene { store, table, verdict, _parts } = &Scene::new();
+        let runs = AtomicUsize::new(0);
+        let mut copy = store.transact(|txn| {
+            runs.fetch_add(1, Ordering::SeqCst);
+            txn.get(table, "hot")?;
+            drop(store.put("/elsewhere").value(1).submit());
+            txn.insert(table, "later", &store.get("/counts/hot")?.parse().unwrap())
+        });
+        poll_runs(&mut copy, &runs, 1);
+
+        verdict.send(true).unwrap();
+        copy.wait().unwrap();
+        assert_eq!(table.get("later").unwrap(), Some(PENDING));
+    }
+
+    #[test]
+    fn the_turn_of_one_key_does_not_pass_the_queue_of_another() {
+        let Scene { store, table, verdict, _parts } = &Scene::new();
+        let others = &store.table::<u32>("/others").unwrap();
+        let ((has_turn, turn_began), (end_turn, may_end)) = (bounded(2), bounded::<()>(0));
+
+        // The first run conflicts, so the second has the turn.
+        let mut is_first_run = true;
+        let holder = store.transact(move |txn| {
+            let count = add_one(txn, others)?;
+            if std::mem::take(&mut is_first_run) {
+                store.set("/others/hot", 10)?;
+            } else {
+                has_turn.send(()).unwrap();
+                _ = may_end.recv();
+            }
+            Ok::<_, Error>(count)
+        });
+        thread::scope(|scope| {
+            let holder = scope.spawn(move || holder.wait());
+            turn_began.recv().unwrap();
+            let runs = AtomicUsize::new(0);
+            let mut latecomer = store.transact(|txn| {
+                runs.fetch_add(1, Ordering::SeqCst);
+                txn.get(table, "hot")?;
+                add_one(txn, others)
+            });
+            poll_runs(&mut latecomer, &runs, 1);
+
+            verdict.send(true).unwrap();
+            drop(end_turn);
+            assert_eq!((holder.join().unwrap().unwrap(), latecomer.wait().unwrap()), (11, 12));
+        });
     }
 
     #[test]
@@ -122,7 +197,7 @@ mod behind_a_refused_write {
             add_one(txn, table)
         });
         assert!(matches!(call.wait(), Err(Error::Busy)));
-        assert_eq!(seen, [1, 60]);
+        assert_eq!(seen, [60]);
 
         verdict.send(true).unwrap();
         in_flight.wait().and(filler.wait()).unwrap();
@@ -135,18 +210,20 @@ mod behind_a_refused_write {
             let (runs, mut peeked) = (AtomicUsize::new(0), Vec::new());
             let mut call = store.transact(|txn| {
                 runs.fetch_add(1, Ordering::SeqCst);
+                let count = txn.get(table, "hot")?;
                 peeked.extend(txn.peek(table, ..)?.map(|entry| entry.unwrap().1));
-                match (txn.get(table, "hot")?, ending) {
+                match (count, ending) {
                     (Some(PENDING), "error") => Err(Error::Busy),
                     (Some(PENDING), "result") => Ok(PENDING),
                     (Some(PENDING), _) => std::panic::resume_unwind(Box::new(())),
                     _ => add_one(txn, table),
                 }
             });
-            poll_two_runs(&mut call, &runs);
+            // The first run has taken a free turn, and the third has queued for it.
+            poll_runs(&mut call, &runs, 3);
 
             verdict.send(false).unwrap();
-            assert_eq!((call.wait().unwrap(), peeked), (2, vec![1; 3]), "{ending}");
+            assert_eq!((call.wait().unwrap(), peeked), (2, vec![1; 4]), "{ending}");
         }
     }
 }
@@ -374,6 +451,34 @@ fn a_blocked_closure_holds_up_no_write() {
         update.join().unwrap().unwrap();
     });
     assert_eq!((app.load()["rival"], app.load()["edited"]), (3, 1));
+}
+
+#[test]
+fn a_blocked_closure_that_has_taken_a_free_turn_holds_up_no_other() {
+    let store = any_store();
+    let table = store.table::<u32>("/counts").unwrap();
+    let mut is_first_run = true;
+    let conflicting = store.transact(|txn| {
+        add_one(txn, &table)?;
+        if std::mem::take(&mut is_first_run) { store.set("/counts/hot", 10).map(drop) } else { Ok(()) }
+    });
+    conflicting.wait().unwrap();
+
+    let ((enter, entered), (release, released)) = (bounded(0), bounded::<()>(0));
+    let blocked = store.transact(|txn| {
+        let count = add_one(txn, &table);
+        _ = enter.send(());
+        _ = released.recv();
+        count
+    });
+    thread::scope(|scope| {
+        let blocked = scope.spawn(move || blocked.wait());
+        entered.recv().unwrap();
+        assert_eq!(store.transact(|txn| add_one(txn, &table)).wait().unwrap(), 12);
+        assert_eq!(table.update("hot", |count| *count.insert(count.unwrap() + 1)).wait().unwrap(), 13);
+        drop((entered, release));
+        assert_eq!(blocked.join().unwrap().unwrap(), 14);
+    });
 }
 
 #[test]

@@ -121,6 +121,15 @@ pub(crate) fn retry_briefly<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
     }
 }
 
+/// Repeats `attempt` for up to [`POLL_INTERVAL`], without giving up the CPU.
+pub(crate) fn spin_briefly<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
+    attempt().or_else(|| {
+        let began = Instant::now();
+        let spins = std::iter::repeat_with(std::hint::spin_loop);
+        spins.take_while(|()| began.elapsed() < POLL_INTERVAL).find_map(|()| attempt())
+    })
+}
+
 /// Like [`Mutex::lock`], for a lock that is held during an fsync.
 #[inline]
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

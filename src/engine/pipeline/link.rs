@@ -34,7 +34,7 @@ pub(super) enum Sender {
     /// A plain write, or the write of a mirror.
     Client { is_conditional: bool },
     /// A closure of this store.
-    Closure { has_turn: bool },
+    Closure { has_queued: bool },
 }
 
 /// Travels with a write, and ends its link when it is dropped. That takes no lock of the pipeline, because an engine may hold any lock.
@@ -66,6 +66,11 @@ impl Link {
             has_conflicted: self.has_conflicted.load(Ordering::Relaxed),
             is_chained,
         })
+    }
+
+    /// Whether this write is linked at, above or below `key` or one of `others`.
+    pub(super) fn concerns(&self, key: &Key, others: &[Key]) -> bool {
+        others.iter().chain([key]).any(|key| key.is_nested_with(&self.key))
     }
 
     /// Returns the key of the file that this write sets, if that is all that it does.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   conflict ─► wait for the turn ─► run the closure on the prediction ─► submit ─► pass the turn on ─► result
+//!   new call ─► take a free turn  ─┘
 //! ```
 //! A key is *contended* from a conflict on, until its callers have been at peace for a tick. Meanwhile each write to it is a
 //! [`Link`] of a *chain*, and a closure runs on a [`Prediction`] of that chain's result. So it need not wait for the earlier
@@ -10,6 +11,7 @@
 //! | module | decides |
 //! | --- | --- |
 //! | [`turns`] | which closure runs next |
+//! | [`gate`] | whether a new caller may run ahead of that queue |
 //! | [`prediction`] | what it sees, and which conditions make that safe |
 //! | [`pacer`] | when this store leaves the key to other stores |
 //!
@@ -19,6 +21,7 @@
 //! A plain write takes no turn. If such writes keep defeating a closure, it *holds* its keys, and their writers wait on their own
 //! threads, for [`HOLD_MAX`] or [`DRAIN_HOLD_MAX`] at most. Their calls have not returned yet, so no write loses its place in the order.
 
+mod gate;
 mod link;
 mod pacer;
 mod prediction;
@@ -41,8 +44,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::write_scope::may_change_content;
 use super::{Clock, Deadline, Engine, Pending, SubmitMode, TimerHandle, TimerThread, ids};
 use crate::base::model::key::{self, Key};
+use crate::base::os::waiting;
 use crate::error::Error;
 use crate::state::tree::{AttributedTransaction, Command, Expect, OperationRef};
+use gate::{Gate, Pass};
 use link::{Link, Sender};
 use pacer::Pacer;
 use turns::{TICK, Ticket, TurnQueues};
@@ -77,16 +82,24 @@ struct PipelineState {
     /// The writes in flight, in the order of their submission.
     links: Vec<Arc<Link>>,
     link_bytes: usize,
-    /// With the number of `links` that it includes.
-    prediction: Option<(Prediction, usize)>,
+    prediction: Option<Predicted>,
     /// Oldest first.
     holds: Vec<Hold>,
     /// Set while a key is contended.
     next_tick: Option<TimerHandle>,
 }
 
+struct Predicted {
+    prediction: Prediction,
+    /// The number of links that it includes.
+    included: usize,
+    /// So many of the first links have not changed it, usually because the tree had them already.
+    without_effect: usize,
+}
+
 struct ContendedKey {
     key: Key,
+    gate: Gate,
     pacer: Pacer,
     /// Whether a write has conflicted, or has followed another in the chain, since the last tick.
     is_busy: bool,
@@ -109,11 +122,22 @@ pub(crate) enum Commit {
     MustQueue(Key),
 }
 
-/// A caller's place in the queue of a contended key. Dropping it lets the next caller go on.
+/// A caller's right to run its closure for a contended key. Dropping it lets the next caller go on.
 pub(crate) struct Turn {
     pipeline: Arc<Pipeline>,
     key: Key,
+    /// The caller's place in the queue. A caller that has barged has none.
     ticket: Ticket,
+    pass: Option<Pass>,
+}
+
+/// The result of [`Turn::barge`].
+pub(crate) enum Barge {
+    /// No other caller has the turn, or waits for it.
+    Needless,
+    Won(Turn),
+    /// The caller has to queue for this key.
+    Lost(Key),
 }
 
 impl Pipeline {
@@ -201,11 +225,13 @@ impl Pipeline {
         self.wait_for_holds(&mut state, &command, turn.as_ref().map(|turn| turn.ticket));
         state.settle();
 
-        if turn.is_none() {
-            if let Some(key) = state.turns.find_contended(written()) {
+        let has_queued = turn.as_ref().is_some_and(Turn::has_queued);
+        if !has_queued {
+            let passed = turn.as_ref().and_then(Turn::passed_queue);
+            if let Some(key) = state.turns.find_contended(written(), passed) {
                 return Commit::MustQueue(key.clone());
             }
-            if state.is_full() || state.pause_of(&key).is_some() {
+            if state.must_wait(&key) {
                 return Commit::MustQueue(key);
             }
         }
@@ -219,9 +245,12 @@ impl Pipeline {
             state.contended.entry(key.clone()).and_modify(|contended| contended.is_busy = true);
         }
         let transaction = (!engine.is_guarded(&command)).then_some(transaction);
-        let (link, end) = Link::new(key, transaction, Sender::Closure { has_turn: turn.is_some() });
-        if link.transaction.is_some() {
-            state.prediction = Some((prediction, state.links.len() + 1));
+        let (link, end) = Link::new(key, transaction, Sender::Closure { has_queued });
+        if link.transaction.is_some()
+            && let Some(predicted) = &mut state.prediction
+        {
+            predicted.prediction = prediction;
+            predicted.included += 1;
         }
         state.push(link);
 
@@ -257,7 +286,7 @@ impl Pipeline {
                 turns.has_queue(key)
                     || links
                         .iter()
-                        .any(|link| link.sender == Sender::Closure { has_turn: true } && link.key == *key)
+                        .any(|link| link.sender == Sender::Closure { has_queued: true } && link.key == *key)
             };
             std::mem::take(&mut contended.is_busy) || has_callers()
         });
@@ -292,6 +321,15 @@ impl PipelineState {
         self.links.len() >= LINKS_MAX || self.link_bytes >= LINK_BYTES_MAX
     }
 
+    fn must_wait(&self, key: &Key) -> bool {
+        self.is_full() || self.pause_of(key).is_some()
+    }
+
+    fn has_opaque_link(&self, key: &Key, held: &[Key]) -> bool {
+        let is_opaque = |link: &&Arc<Link>| link.transaction.is_none() && link.trip().is_none();
+        self.links.iter().filter(is_opaque).any(|link| link.concerns(key, held))
+    }
+
     fn push(&mut self, link: Arc<Link>) {
         self.link_bytes += link.bytes;
         self.links.push(link);
@@ -310,9 +348,19 @@ impl PipelineState {
 
     /// Removes the links that have a result.
     fn settle(&mut self) {
-        let count = self.links.len();
+        let mut position = 0;
         self.links.retain(|link| {
-            let Some(trip) = link.trip() else { return true };
+            let Some(trip) = link.trip() else {
+                position += 1;
+                return true;
+            };
+            match &mut self.prediction {
+                Some(predicted) if position < predicted.without_effect => {
+                    predicted.without_effect -= 1;
+                    predicted.included -= 1;
+                }
+                stale => *stale = None,
+            }
             self.link_bytes -= link.bytes;
             match (self.contended.get_mut(&link.key), link.sender) {
                 (Some(contended), Sender::Closure { .. }) => contended.pacer.note_own(trip),
@@ -323,21 +371,22 @@ impl PipelineState {
             }
             false
         });
-        if self.links.len() < count {
-            self.prediction = None;
-        }
     }
 
     /// Returns the prediction for the current tree and all links. Call [`PipelineState::settle`] first.
     fn predict(&mut self, engine: &Engine) -> &Prediction {
         let tree = engine.tree();
-        self.prediction.take_if(|(prediction, _)| prediction.committed_index() != tree.index());
-        let (prediction, included) = self.prediction.get_or_insert_with(|| (Prediction::of(&tree), 0));
+        self.prediction.take_if(|predicted| predicted.prediction.committed_index() != tree.index());
+        let of_tree = || Predicted { prediction: Prediction::of(&tree), included: 0, without_effect: 0 };
+        let Predicted { prediction, included, without_effect } = self.prediction.get_or_insert_with(of_tree);
         drop(tree);
 
         // A link that is applied already, or that follows a failed one, fails its conditions here, too.
-        for transaction in self.links[*included..].iter().filter_map(|link| link.transaction.clone()) {
-            _ = prediction.apply(transaction);
+        for link in &self.links[*included..] {
+            if let Some(transaction) = &link.transaction {
+                _ = prediction.apply(transaction.clone());
+            }
+            *without_effect += usize::from(!prediction.is_ahead());
         }
         *included = self.links.len();
         prediction
@@ -345,13 +394,34 @@ impl PipelineState {
 }
 
 impl Turn {
-    /// Returns the key at or above `written` for which callers wait, if a closure that writes there has to join them.
-    pub(crate) fn queue_for(engine: &Engine, written: &Key) -> Option<Key> {
-        let pipeline = engine.pipeline();
-        if !pipeline.takes_closures(engine) || engine.check_process().is_err() {
-            return None;
+    /// Takes the turn of the contended key at or above `used` without queuing, if it is free within microseconds.
+    #[inline]
+    pub(crate) fn barge(engine: &Engine, used: &Key) -> Barge {
+        if engine.pipeline().takes_closures(engine) && engine.check_process().is_ok() {
+            Self::lock_and_barge(engine, used)
+        } else {
+            Barge::Needless
         }
-        pipeline.state.lock().turns.find_contended(iter::once(written)).cloned()
+    }
+
+    fn lock_and_barge(engine: &Engine, used: &Key) -> Barge {
+        let pipeline = engine.pipeline();
+        let state = pipeline.state.lock();
+        let mut paths = iter::successors(Some(used.as_str()), |path| key::parent(path));
+        let Some(ContendedKey { key, gate, .. }) = paths.find_map(|path| state.contended.get(path)) else {
+            return Barge::Needless;
+        };
+        if state.must_wait(key) || state.has_opaque_link(key, &[]) || !engine.compares_content() {
+            let queued = state.turns.find_contended(iter::once(used), None);
+            return queued.cloned().map_or(Barge::Needless, Barge::Lost);
+        }
+        let (key, gate) = (key.clone(), gate.clone());
+        drop(state);
+
+        match waiting::spin_briefly(|| gate.try_enter()) {
+            None => Barge::Lost(key),
+            pass => Barge::Won(Self { pipeline: Arc::clone(pipeline), key, ticket: Ticket::default(), pass }),
+        }
     }
 
     /// Waits until it is this caller's turn at `key`, and the chain may grow. If the caller `has_conflicted`, the key stays contended.
@@ -361,8 +431,11 @@ impl Turn {
         has_conflicted: bool,
         deadline: Deadline,
     ) -> Result<Self, Error> {
-        let mut turn = Self { pipeline: Arc::clone(engine.pipeline()), key, ticket: Ticket::default() };
-        poll_fn(|context| turn.poll_first(engine, has_conflicted, deadline, context.waker())).await?;
+        let mut turn =
+            Self { pipeline: Arc::clone(engine.pipeline()), key, ticket: Ticket::default(), pass: None };
+        let gate =
+            poll_fn(|context| turn.poll_first(engine, has_conflicted, deadline, context.waker())).await?;
+        turn.pass = Some(waiting::spin_briefly(|| gate.try_enter()).unwrap_or_else(|| gate.force()));
         loop {
             let (pause, oldest) = {
                 let mut state = turn.pipeline.state.lock();
@@ -378,13 +451,14 @@ impl Turn {
         }
     }
 
+    /// Completes with the gate of the key once this caller is the first of its queue.
     fn poll_first(
         &mut self,
         engine: &Engine,
         has_conflicted: bool,
         deadline: Deadline,
         waker: &Waker,
-    ) -> Poll<Result<(), Error>> {
+    ) -> Poll<Result<Gate, Error>> {
         engine.check_deadline(deadline)?;
         let mut state = self.pipeline.state.lock();
         // Without a timer, a stalled caller would block the others forever.
@@ -393,6 +467,7 @@ impl Turn {
         let has_bursts = engine.is_member() || engine.is_mirror();
         let new_key = || ContendedKey {
             key: self.key.clone(),
+            gate: Gate::default(),
             pacer: Pacer::new(has_bursts, ids::random()),
             is_busy: true,
         };
@@ -400,7 +475,16 @@ impl Turn {
         self.pipeline.is_active.store(true, Ordering::Release);
 
         let is_first = state.turns.enter(&self.key, &mut self.ticket, deadline, waker);
-        if is_first { Poll::Ready(Ok(())) } else { Poll::Pending }
+        if is_first { Poll::Ready(Ok(state.contended[&self.key].gate.clone())) } else { Poll::Pending }
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        self.ticket != Ticket::default()
+    }
+
+    /// Returns the key whose queue this caller may pass, unless the first caller of that queue has forced the gate.
+    fn passed_queue(&self) -> Option<&Key> {
+        self.pass.as_ref()?.is_valid().then_some(&self.key)
     }
 
     /// Keeps other threads from writing `keys` until the turn ends, but for no longer than [`HOLD_MAX`] from now.
@@ -422,27 +506,24 @@ impl Turn {
     pub(crate) fn predict(&self, engine: &Engine) -> Prediction {
         let mut state = self.pipeline.state.lock();
         state.settle();
-        state.predict(engine).clone()
+        let prediction = state.predict(engine).clone();
+        // The key of a caller that has barged may have calmed down since, and then no tick would free the tree.
+        if state.contended.is_empty() {
+            state.prediction = None;
+        }
+        prediction
     }
 
     /// Whether a write of this turn's key or of `held` is in flight whose effect is not predicted.
     pub(crate) fn has_opaque_link(&self, held: &[Key]) -> bool {
-        let state = self.pipeline.state.lock();
-        state
-            .links
-            .iter()
-            .any(|link| link.transaction.is_none() && link.trip().is_none() && self.concerns(link, held))
-    }
-
-    fn concerns(&self, link: &Link, held: &[Key]) -> bool {
-        held.iter().chain([&self.key]).any(|key| key.is_nested_with(&link.key))
+        self.pipeline.state.lock().has_opaque_link(&self.key, held)
     }
 
     /// Holds the keys `held`, and waits for the results of the writes to them, and to this turn's key, that are in flight.
     pub(crate) async fn drain(&self, held: &[Key]) {
         self.hold_for(held, DRAIN_HOLD_MAX);
         let links = Vec::from_iter(
-            self.pipeline.state.lock().links.iter().filter(|link| self.concerns(link, held)).cloned(),
+            self.pipeline.state.lock().links.iter().filter(|link| link.concerns(&self.key, held)).cloned(),
         );
         for link in links.iter().rev() {
             poll_fn(|context| link.poll_end(context.waker())).await;
@@ -452,6 +533,10 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
+        self.pass = None;
+        if !self.has_queued() {
+            return;
+        }
         let mut state = self.pipeline.state.lock();
         let next = state.turns.leave(&self.key, self.ticket);
         if let Some(position) = state.holds.iter().position(|hold| hold.ticket == self.ticket) {

@@ -43,14 +43,18 @@ struct QueuedCaller {
 }
 
 impl TurnQueues {
-    /// Returns a key that has a queue, at or above one of the `written` keys.
-    pub(super) fn find_contended<'a>(&self, written: impl Iterator<Item = &'a Key>) -> Option<&Key> {
+    /// Returns a key that has a queue, at or above one of the `written` keys, other than `except`.
+    pub(super) fn find_contended<'a>(
+        &self,
+        written: impl Iterator<Item = &'a Key>,
+        except: Option<&Key>,
+    ) -> Option<&Key> {
         if self.by_key.is_empty() {
             return None;
         }
         let mut paths =
             written.flat_map(|key| iter::successors(Some(key.as_str()), |path| key::parent(path)));
-        paths.find_map(|path| Some(self.by_key.get_key_value(path)?.0))
+        paths.find_map(|path| Some(self.by_key.get_key_value(path)?.0).filter(|key| Some(*key) != except))
     }
 
     /// Gives the caller the last place in the queue of `key`, unless its `ticket` has a place there. Returns whether it

@@ -3,6 +3,7 @@
 //! `store/attempt.rs` has the steps. Only the step that calls the closure is generic, which keeps the builds of applications small.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -24,8 +25,9 @@ impl Store {
     /// busy key without taking part, use [`Store::view`]. Write only through `txn`: `table.insert` fails there, and `store.set` takes
     /// effect in each run.
     ///
-    /// The callers of one store that conflict take turns. Each runs on the result of the earlier ones, without waiting for their
+    /// The callers of one store that compete for a key take turns. Each runs on the result of the earlier ones, without waiting for their
     /// commits, so they share an fsync, unless they read the contended key with `store.get`. A result or an error of `body` is returned only once all that it has read is committed.
+    /// So a `body` that reads such a key and writes nothing may run twice.
     ///
     /// Keep `body` quick. Beside a writer of its keys that never pauses, it succeeds if it takes up to a millisecond and that
     /// writer uses the same store. In a cluster, all runs share one request timeout.
@@ -117,12 +119,12 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Future 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // The attempt is a local variable, so its turn also ends if the closure fails or panics.
         while let Some(mut attempt) = ready!(Pin::new(&mut self.step).poll(context))? {
-            let run = attempt.run(|store, view| {
-                let mut transaction = TableTransaction::new(store, view);
-                let result = transaction.run(&mut self.body)?;
-                Ok((result, transaction.into_command()?))
-            });
-            self.step = match run {
+            let (may_barge, view) = (attempt.may_barge(), attempt.begin_run());
+            let mut transaction = TableTransaction::new(attempt.store(), view, may_barge);
+            let result = catch_unwind(AssertUnwindSafe(|| transaction.run(&mut self.body)));
+            let barged = transaction.barged.take();
+            let outcome = result.map(|result| Ok((result?, transaction.into_command()?)));
+            self.step = match attempt.end_run(outcome, barged) {
                 Run::Write(command, result) => {
                     self.result = Some(result);
                     attempt.commit(command)

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fmt, iter, ptr};
 
 use super::EditResult;
@@ -18,6 +19,7 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{self, AttributedTransaction, Check, Command, Delete, Operation, Purpose, Role};
+use crate::store::attempt::Barged;
 use crate::store::current_run::{self, CurrentRun, DirectReads};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
@@ -44,6 +46,9 @@ pub struct TableTransaction {
     unapplied: BTreeMap<Key, ()>,
     /// The number of tasks that the transaction pushes, less those that it finishes.
     added_tasks: isize,
+    /// Whether the next read is the first one, and may still replace `view`.
+    may_barge: AtomicBool,
+    pub(super) barged: Option<Barged>,
 }
 
 /// What a transaction has done last with a key.
@@ -66,7 +71,7 @@ struct NewEntry<'a> {
 }
 
 impl TableTransaction {
-    pub(super) fn new(store: &Store, view: View) -> Self {
+    pub(super) fn new(store: &Store, view: View, may_barge: bool) -> Self {
         let root = view.root().clone();
         Self {
             store: store.clone(),
@@ -79,6 +84,8 @@ impl TableTransaction {
             applied: 0,
             unapplied: BTreeMap::new(),
             added_tasks: 0,
+            may_barge: may_barge.into(),
+            barged: None,
         }
     }
 
@@ -88,7 +95,7 @@ impl TableTransaction {
         writes: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) -> Result<Command, Error> {
         current_run::refuse_write(store)?;
-        let mut transaction = Self::new(store, store.view());
+        let mut transaction = Self::new(store, store.view(), false);
         writes(&mut transaction)?;
         Ok(transaction.into_command()?.expect("the caller writes"))
     }
@@ -149,6 +156,7 @@ impl TableTransaction {
         range: impl RangeBounds<&'a str>,
     ) -> Result<TableIter<T>, Error> {
         self.check_store(&table.store)?;
+        self.may_barge.store(false, Ordering::Relaxed);
 
         // No condition would confirm a prediction.
         let view = if self.view.is_predicted() { &self.store.view() } else { &self.view };
@@ -255,7 +263,7 @@ impl TableTransaction {
         Ok(self.take(&table.store, &table.key(name)?)?.is_some())
     }
 
-    /// The store at the start of this run.
+    /// The store as this run reads it, without its own writes. A caller that relies on it must [require](Self::require) that.
     pub(crate) fn view(&self) -> &View {
         &self.view
     }
@@ -337,6 +345,9 @@ impl TableTransaction {
     /// Returns the node at `key` after the writes so far, and makes the transaction depend on it.
     pub(crate) fn read(&mut self, table_store: &Store, key: &Key) -> Result<Option<Node>, Error> {
         self.check_store(table_store)?;
+        if std::mem::take(self.may_barge.get_mut()) {
+            self.barge(key);
+        }
 
         if key::nested_values(&self.unapplied, key).next().is_some() {
             let writes = tree::Transaction::of(self.operations[self.applied..].to_vec());
@@ -347,6 +358,20 @@ impl TableTransaction {
 
         self.keys.entry(key.clone()).or_insert(KeyUse::Read);
         Ok(if_found(tree::find(&self.root, key, self.view.index()).map_err(Error::from))?.cloned())
+    }
+
+    /// Goes on with the turn of `key` if that is contended, and if nothing that the run has done so far depends on its view.
+    fn barge(&mut self, key: &Key) {
+        if self.checks.is_empty()
+            && self.operations.is_empty()
+            && current_run::is_untouched(&self.store)
+            && let Some((barged, view)) = Barged::at(&self.store, key, &self.view)
+        {
+            current_run::replace_view(&self.store, &view);
+            self.root = view.root().clone();
+            self.view = view;
+            self.barged = Some(barged);
+        }
     }
 
     /// `table_expiry` is the expiry of the table's new entries.

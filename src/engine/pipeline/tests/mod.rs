@@ -1,5 +1,6 @@
-//! Seeded models of the three pure parts of the pipeline.
+//! Seeded models of the pure parts of the pipeline.
 
+mod gate;
 mod pacer;
 mod prediction;
 mod turns;

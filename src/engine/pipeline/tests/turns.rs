@@ -67,7 +67,9 @@ fn turns_are_fair_and_stalled_callers_cost_one_wait_together(count: u64) {
 
         let mut ticks = 0;
         while !world.callers.is_empty() {
-            assert!(world.queues.find_contended([&world.key.join("entry").unwrap()].into_iter()).is_some());
+            assert!(
+                world.queues.find_contended([&world.key.join("entry").unwrap()].into_iter(), None).is_some()
+            );
             if world.callers[0].has_turn {
                 world.end(0);
             } else {
@@ -85,7 +87,7 @@ fn turns_are_fair_and_stalled_callers_cost_one_wait_together(count: u64) {
         for caller in stalled {
             world.queues.leave(&world.key, caller.ticket);
         }
-        assert!(world.queues.find_contended([&world.key].into_iter()).is_none(), "seed {seed}");
+        assert!(world.queues.find_contended([&world.key].into_iter(), None).is_none(), "seed {seed}");
     }
 }
 
