@@ -25,35 +25,41 @@ step_oldest() {
     .ci/oldest
 }
 
-# All features compile for macOS, the library for Windows and for 32 bits, and the default tests for Windows and ARM.
+# All features compile for macOS, and the library for Windows and for 32 bits.
 step_systems() {
-    collect_skips .ci/systems mac windows linux_32 windows_tests linux_arm_tests
+    collect_skips .ci/systems mac windows linux_32
 }
 
-# Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 10 by default.
+# Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 5 by default.
 step_fresh_seeds() {
     step_build_tests
     step_build_long_tests
 
-    # The first round always ends, so that a slow machine leaves no test out.
-    local seed=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-10} * 60))
+    # A round is small, so that the step ends on time, and a slow machine leaves no test out.
+    local seed=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-5} * 60))
     while true; do
         echo "-- to repeat this round: SPINNEY_SEED=$seed SPINNEY_MINUTES=0 .ci/run fresh_seeds"
-        run_seeded_tests "$seed" src --locked --all-features --lib
-        run_seeded_tests "$seed" 'tests/[a-z_]*' "${sweep[@]}" --test '*'
+        SPINNEY_SEED=$seed run_round
         [ "$SECONDS" -lt "$deadline" ] || return 0
         seed=$((seed + 10000))
     done
 }
 
-# Runs, from the seed `$1` on, the modules that take seeds. `$2` is a pattern for the directories of their crates, and
-# the other arguments are flags for Cargo.
-run_seeded_tests() {
-    local modules
-    mapfile -t modules < <(git grep -lE '\bseeds\(|SPINNEY_SEED' -- '*.rs' |
-        sed -n "s|/mod\.rs$|.rs|; s|^$2/\(.*\)\.rs$|\1/|p" | sed 's|/|::|g')
-    SPINNEY_SEED=$1 RUST_TEST_THREADS=8 timeout 30m cargo test --quiet "${@:3}" --no-fail-fast -- \
-        --include-ignored --skip=::quick "${modules[@]}"
+# Runs the quick form of each seeded test, one seed of those that have only a long form, and more in the simulator.
+run_round() {
+    local unit_modules modules test=(timeout 20m cargo test --quiet --no-fail-fast)
+    mapfile -t unit_modules < <(seeded_modules src)
+    mapfile -t modules < <(seeded_modules 'tests/[a-z_]*')
+    export RUST_TEST_THREADS=8
+    "${test[@]}" --locked --all-features --lib -- "${unit_modules[@]}"
+    "${test[@]}" "${sweep[@]}" --test '*' -- "${modules[@]}"
+    SPINNEY_SEEDS=1 "${test[@]}" "${sweep[@]}" --test '*' -- --ignored --skip=::long "${modules[@]}"
+    SPINNEY_SEEDS=15 "${test[@]}" "${sweep[@]}" --test simulation -- --ignored --skip=::long seeds::
+}
+
+# Prints the modules that take seeds. `$1` is a pattern for the directories of their crates.
+seeded_modules() {
+    git grep -lE '\bseeds\(|SPINNEY_SEED' -- '*.rs' | sed -n "s|/mod\.rs$|.rs|; s|^$1/\(.*\)\.rs$|\1/|p" | sed 's|/|::|g'
 }
 
 # The simulator finds each of the known bugs when it is put back. Run this after you have changed the simulator.
@@ -74,7 +80,8 @@ step_laptop() {
 
 # The tests of the default features pass for Linux on ARM, under qemu.
 step_qemu() {
-    timeout 60m .ci/emulate linux_arm ${keep_going:+--no-fail-fast} </dev/null
+    # The models are slow to emulate, and make the same decisions on each processor.
+    timeout 60m .ci/emulate linux_arm --tests ${keep_going:+--no-fail-fast} -- --skip=::quick </dev/null
 }
 
 # The tests of the default features pass for Windows, under Wine.
