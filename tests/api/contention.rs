@@ -169,6 +169,10 @@ mod behind_a_refused_write {
         thread::scope(|scope| {
             let holder = scope.spawn(move || holder.wait());
             turn_began.recv().unwrap();
+            verdict.send(true).unwrap();
+            wait_until("the write is committed", || table.get("hot").unwrap() == Some(PENDING));
+
+            // The key stays contended for a moment, and its turn is free.
             let runs = AtomicUsize::new(0);
             let mut latecomer = store.transact(|txn| {
                 runs.fetch_add(1, Ordering::SeqCst);
@@ -177,7 +181,6 @@ mod behind_a_refused_write {
             });
             poll_runs(&mut latecomer, &runs, 1);
 
-            verdict.send(true).unwrap();
             drop(end_turn);
             assert_eq!((holder.join().unwrap().unwrap(), latecomer.wait().unwrap()), (11, 12));
         });
