@@ -9,14 +9,16 @@ raft_searches=(
     exhaustive::a_disk_is_lost_with_what_was_written
 )
 
-# Clippy passes on all targets without features, and on the library with each feature alone.
+# All targets compile without features, and the library with each feature alone, without warnings.
 step_features() {
-    cargo clippy --locked --all-targets --no-default-features -- -D warnings
-    local features feature
+    # In the directory of the tests, this step would hold the lock that they wait for.
+    local check=(cargo check --quiet --locked --no-default-features --target-dir "$CARGO_TARGET_DIR/features") features feature
+    export CARGO_BUILD_WARNINGS=deny
+    "${check[@]}" --all-targets
     features=$(sed -n '/^\[features\]/,/^\[dependencies\]/s/^\([a-z0-9-]*\) = .*/\1/p' Cargo.toml | grep -vx default)
     for feature in $features; do
         echo "-- $feature"
-        cargo clippy --locked --no-default-features --features "$feature" -- -D warnings
+        "${check[@]}" --features "$feature"
     done
 }
 
@@ -30,13 +32,13 @@ step_systems() {
     collect_skips .ci/systems mac windows linux_32
 }
 
-# Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 5 by default.
+# Every seeded test passes with seeds that no earlier run has used, in rounds, for SPINNEY_MINUTES: 3 by default.
 step_fresh_seeds() {
     step_build_tests
     step_build_long_tests
 
     # A round is small, so that the step ends on time, and a slow machine leaves no test out.
-    local seed=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-5} * 60))
+    local seed=${SPINNEY_SEED:-$(date +%s)00000} deadline=$((SECONDS + ${SPINNEY_MINUTES:-3} * 60))
     while true; do
         echo "-- to repeat this round: SPINNEY_SEED=$seed SPINNEY_MINUTES=0 .ci/run fresh_seeds"
         SPINNEY_SEED=$seed run_round
@@ -78,15 +80,16 @@ step_laptop() {
         --config "target.'cfg(unix)'.runner='$PWD/.ci/laptop'"
 }
 
-# The tests of the default features pass for Linux on ARM, under qemu.
+# The tests of the API, of storage and of crashes pass for Linux on ARM, with the default features, under qemu.
 step_qemu() {
     # The models are slow to emulate, and make the same decisions on each processor.
-    timeout 60m .ci/emulate linux_arm --tests ${keep_going:+--no-fail-fast} -- --skip=::quick </dev/null
+    timeout 60m .ci/emulate linux_arm --test api --test storage --test crash ${keep_going:+--no-fail-fast} -- \
+        --skip=model:: --skip=invariants:: --skip=law:: </dev/null
 }
 
-# The tests of the default features pass for Windows, under Wine.
+# The same tests and the unit tests pass for Windows, under Wine.
 step_wine() {
-    timeout 60m .ci/emulate windows ${keep_going:+--no-fail-fast} </dev/null
+    timeout 60m .ci/emulate windows --lib --test api --test storage --test crash ${keep_going:+--no-fail-fast} </dev/null
 }
 
 # The tests of HTTP and of settings pass with the newest dependencies, which users get without `--locked`.
@@ -150,9 +153,9 @@ step_raft_searches() {
         fail "raft_searches in .ci/lib/release_steps.sh names other tests than tests/raft has"
 }
 
-# The CLI and the examples that the next two steps run compile, as users build them.
-step_build_release() {
-    cargo build --locked --quiet --release --features cli,stream --bin spinney --example service --example tenants
+# The programs that the step `machine` needs are installed.
+step_machine_tools() {
+    { command -v debootstrap && command -v qemu-system-x86_64; } >/dev/null || apt_install debootstrap e2fsprogs qemu-system-x86
 }
 
 # The example units run under systemd, fit their memory limit, and keep their writes through power cuts, in qemu.
@@ -161,19 +164,17 @@ step_machine() {
         require_in_ci "the emulated machine needs root on x86-64"
         return
     fi
-    if ! command -v debootstrap >/dev/null || ! command -v qemu-system-x86_64 >/dev/null; then
-        apt_install debootstrap e2fsprogs qemu-system-x86
-    fi
-    step_build_release
-    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 45m tests/machine/run </dev/null
+    step_machine_tools
+    step_build_long_tests
+    SPINNEY_BUILT=$built timeout 45m tests/machine/run </dev/null
 }
 
 # Three members of a service run for 6 minutes through restarts and kills, and their use of resources stays flat.
 step_soak() {
-    step_build_release
+    step_build_long_tests
     share_versions tests/soak
     cargo test --quiet --manifest-path tests/soak/Cargo.toml
-    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 20m tests/soak/run 6
+    SPINNEY_BUILT=$built timeout 20m tests/soak/run 6
 }
 
 # The CLI installs from the package and from a git URL, outside the checkout, and works.

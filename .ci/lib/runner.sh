@@ -1,7 +1,9 @@
 # shellcheck shell=bash
 # Runs steps, also in the background, and reports what has failed or was skipped. Start reading at `main`.
 
-keep_going='' background='' failed=()
+keep_going='' failed=()
+# The names of the steps of each process in the background, by its ID.
+background=()
 
 main() {
     local is_release='' steps=() argument
@@ -34,12 +36,12 @@ main() {
 
 # Runs each step in a subshell, up to its first failing command.
 run() {
-    local step status
+    local step status TIMEFORMAT='-- took %0R s, and of CPU time %0U s in programs and %0S s in the kernel'
     for step in "$@"; do
         heading "$step"
         # Not `(…) || …`: in a condition, bash ignores `set -e` in all functions that it calls.
         set +e
-        (
+        time (
             set -e
             "step_$step"
         )
@@ -51,20 +53,24 @@ run() {
 
 # Starts steps with the niceness `$1`, in a process group of their own, so that their compilers can be stopped.
 start_background() {
-    background_steps=${*:2}
     set -m
-    nice -n "$1" bash .ci/run ${keep_going:+--keep-going} "${@:2}" </dev/null >"$TMPDIR/background.log" 2>&1 &
-    background=$!
+    nice -n "$1" bash .ci/run ${keep_going:+--keep-going} "${@:2}" </dev/null >"$TMPDIR/$2.log" 2>&1 &
+    background[$!]=${*:2}
     set +m
 }
 
+# Waits for all steps in the background, and prints their output.
 finish_background() {
-    heading "in the background: $background_steps"
-    local status=0
-    wait "$background" || status=$?
-    background=
-    sed 's/^/    /' "$TMPDIR/background.log"
-    [ "$status" -eq 0 ] || record_failure "$(sed -n 's/^failed: //p' "$TMPDIR/background.log" | grep . || echo "$background_steps")"
+    local process steps log status
+    for process in "${!background[@]}"; do
+        steps=${background[process]} status=0
+        log=$TMPDIR/${steps%% *}.log
+        heading "in the background: $steps"
+        wait "$process" || status=$?
+        unset 'background[process]'
+        sed 's/^/    /' "$log"
+        [ "$status" -eq 0 ] || record_failure "$(sed -n 's/^failed: //p' "$log" | grep . || echo "$steps")"
+    done
 }
 
 # Records that `$1` has failed, and ends the run unless it is to keep going.
@@ -126,6 +132,9 @@ create_temporary_directory() {
 }
 
 clean_up() {
-    [ -z "$background" ] || kill -- "-$background" 2>/dev/null || true
+    local process
+    for process in "${!background[@]}"; do
+        kill -- "-$process" 2>/dev/null || true
+    done
     rm -rf "$TMPDIR"
 }
