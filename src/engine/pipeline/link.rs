@@ -33,8 +33,8 @@ pub(super) struct Link {
 pub(super) enum Sender {
     /// A plain write, or the write of a mirror.
     Client { is_conditional: bool },
-    /// A closure of this store.
-    Closure { has_queued: bool },
+    /// A closure of this store. It is contending if it has queued for its turn, or has read the result of another link.
+    Closure { is_contending: bool },
 }
 
 /// Travels with a write, and ends its link when it is dropped. That takes no lock of the pipeline, because an engine may hold any lock.

@@ -241,11 +241,13 @@ impl Pipeline {
         if let Err(key) = prediction.apply(transaction.clone()) {
             return Commit::WouldConflict(key);
         }
-        if transaction.checks.iter().any(|check| matches!(check.expect, Expect::Content(_))) {
+        let is_chained = transaction.checks.iter().any(|check| matches!(check.expect, Expect::Content(_)));
+        if is_chained {
             state.contended.entry(key.clone()).and_modify(|contended| contended.is_busy = true);
         }
         let transaction = (!engine.is_guarded(&command)).then_some(transaction);
-        let (link, end) = Link::new(key, transaction, Sender::Closure { has_queued });
+        let (link, end) =
+            Link::new(key, transaction, Sender::Closure { is_contending: has_queued || is_chained });
         if link.transaction.is_some()
             && let Some(predicted) = &mut state.prediction
         {
@@ -284,9 +286,9 @@ impl Pipeline {
         contended.retain(|key, contended| {
             let has_callers = || {
                 turns.has_queue(key)
-                    || links
-                        .iter()
-                        .any(|link| link.sender == Sender::Closure { has_queued: true } && link.key == *key)
+                    || links.iter().any(|link| {
+                        link.sender == Sender::Closure { is_contending: true } && link.key == *key
+                    })
             };
             std::mem::take(&mut contended.is_busy) || has_callers()
         });
