@@ -220,7 +220,7 @@ impl TableTransaction {
         self.check_contender(lock)?;
         if !held.is_stored_as(stored.as_ref()) {
             let loss = Loss::Deleted { key: held.file.key().clone(), index: self.view().index() };
-            return Err(Error::LeaseLost { key: lock.key().clone(), loss });
+            return Err(self.lost_in_view(lock, loss));
         }
         self.all_or_nothing(|txn| {
             writes(txn)?;

@@ -74,12 +74,12 @@ pub(crate) enum Run<R, E> {
 }
 
 /// The turn that a closure has taken at its first read, and the prediction that it has read from then on.
-pub(crate) struct Barged {
+pub(crate) struct BargedRun {
     turn: Turn,
     prediction: Option<Prediction>,
 }
 
-impl Barged {
+impl BargedRun {
     /// Returns the view for the rest of the run, unless `key` is not contended or its turn is taken.
     pub(crate) fn at(store: &Store, key: &Key, view: &View) -> Option<(Self, View)> {
         let Barge::Won(turn) = Turn::barge(store.engine(), key) else { return None };
@@ -129,7 +129,7 @@ impl Attempt {
         &self.store
     }
 
-    /// Whether the next run may [barge](Barged::at).
+    /// Whether the next run may [barge](BargedRun::at).
     pub(crate) fn may_barge(&self) -> bool {
         self.runs == 0 && self.turn.is_none()
     }
@@ -148,9 +148,9 @@ impl Attempt {
     pub(crate) fn end_run<R, E>(
         &mut self,
         outcome: thread::Result<Result<(R, Option<Command>), E>>,
-        barged: Option<Barged>,
+        barged: Option<BargedRun>,
     ) -> Run<R, E> {
-        if let Some(Barged { turn, prediction }) = barged {
+        if let Some(BargedRun { turn, prediction }) = barged {
             self.turn = Some(turn);
             self.prediction = prediction;
         }

@@ -57,6 +57,12 @@ mod behind_a_refused_write {
 
     impl Scene {
         fn new() -> Self {
+            let scene = Self::before_the_write();
+            scene.send_write(|_| Ok(()));
+            scene
+        }
+
+        fn before_the_write() -> Self {
             const TIMEOUT: Duration = Duration::from_secs(120);
             let cluster =
                 crate::support::cluster::start_cluster(1, |builder| builder.request_timeout(TIMEOUT));
@@ -74,19 +80,51 @@ mod behind_a_refused_write {
                 if passes { Ok(()) } else { Err("refused".to_owned()) }
             };
             let guard = member.guard("/counts", check).wait().unwrap();
+            Self { store, table, verdict, _parts: (guard, mirror, cluster) }
+        }
 
+        /// Sends the write of [`PENDING`], in one transaction with `other_writes`.
+        fn send_write(&self, other_writes: impl Fn(&mut TableTransaction) -> Result<(), Error>) {
+            let Self { store, table, .. } = self;
             // The first run conflicts, which makes the key contended.
             let runs = AtomicUsize::new(0);
             let mut write = store.transact(|txn| {
-                txn.get(&table, "hot")?;
+                txn.get(table, "hot")?;
                 if runs.fetch_add(1, Ordering::SeqCst) == 0 {
                     store.set("/counts/hot", 1)?;
                 }
-                txn.insert(&table, "hot", &PENDING)
+                other_writes(txn)?;
+                txn.insert(table, "hot", &PENDING)
             });
             poll_runs(&mut write, &runs, 2);
-            drop(write);
-            Self { store, table, verdict, _parts: (guard, mirror, cluster) }
+        }
+    }
+
+    #[test]
+    fn a_closure_commits_no_reaction_to_the_predicted_end_of_a_claim() {
+        for passes in [true, false] {
+            let scene = Scene::before_the_write();
+            let Scene { store, table, verdict, _parts } = &scene;
+            let queue = store.queue::<u32>("/jobs").unwrap();
+            queue.push(&7).wait().unwrap();
+            let claim = queue.claim().wait().unwrap();
+            scene.send_write(|txn| txn.finish(&claim));
+
+            let runs = AtomicUsize::new(0);
+            let mut call = store.transact(|txn| {
+                txn.get(table, "lost")?;
+                // The first run conflicts. The second reads the prediction, but no entry that would confirm it.
+                if runs.fetch_add(1, Ordering::SeqCst) == 0 {
+                    txn.get(table, "hot")?;
+                }
+                let is_lost = txn.check_held(claim.lock()).is_err();
+                txn.insert(table, "lost", &u32::from(is_lost))
+            });
+            poll_runs(&mut call, &runs, 2);
+
+            verdict.send(passes).unwrap();
+            call.wait().unwrap();
+            assert_eq!(table.get("lost").unwrap(), Some(passes.into()));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{self, AttributedTransaction, Check, Command, Delete, Operation, Purpose, Role};
-use crate::store::attempt::Barged;
+use crate::store::attempt::BargedRun;
 use crate::store::current_run::{self, CurrentRun, DirectReads};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
@@ -48,7 +48,9 @@ pub struct TableTransaction {
     added_tasks: isize,
     /// Whether the next read is the first one, and may still replace `view`.
     may_barge: AtomicBool,
-    pub(super) barged: Option<Barged>,
+    pub(super) barged: Option<BargedRun>,
+    /// Whether the run has learned something from `view` that no condition states.
+    has_unchecked_read: bool,
 }
 
 /// What a transaction has done last with a key.
@@ -86,6 +88,7 @@ impl TableTransaction {
             added_tasks: 0,
             may_barge: may_barge.into(),
             barged: None,
+            has_unchecked_read: false,
         }
     }
 
@@ -105,13 +108,13 @@ impl TableTransaction {
         let run = CurrentRun::begin(&self.store, &self.view);
         let result = body(self);
         match run.end() {
-            DirectReads::Keys(keys) => {
+            DirectReads::Keys(keys) if !(self.has_unchecked_read && self.view.is_predicted()) => {
                 for key in keys {
                     self.keys.entry(key).or_insert(KeyUse::Read);
                 }
             }
             // A run on a prediction that writes nothing is repeated on committed data.
-            DirectReads::Inconsistent => self.operations.clear(),
+            DirectReads::Keys(_) | DirectReads::Inconsistent => self.operations.clear(),
         }
         result
     }
@@ -273,6 +276,12 @@ impl TableTransaction {
         self.checks.push(check);
     }
 
+    /// Records that the run relies on a fact of [`TableTransaction::view`] that stays true once it is committed, such as the
+    /// loss of a lock. That needs no condition, but a prediction of it may be wrong, so a run on a prediction is discarded.
+    pub(crate) fn require_committed(&mut self) {
+        self.has_unchecked_read = true;
+    }
+
     /// Runs `writes`, and takes back what they have added if they fail.
     pub(crate) fn all_or_nothing(
         &mut self,
@@ -365,7 +374,7 @@ impl TableTransaction {
         if self.checks.is_empty()
             && self.operations.is_empty()
             && current_run::is_untouched(&self.store)
-            && let Some((barged, view)) = Barged::at(&self.store, key, &self.view)
+            && let Some((barged, view)) = BargedRun::at(&self.store, key, &self.view)
         {
             current_run::replace_view(&self.store, &view);
             self.root = view.root().clone();
