@@ -101,6 +101,30 @@ mod behind_a_refused_write {
     }
 
     #[test]
+    fn a_closure_with_nothing_to_write_waits_for_a_write_that_is_linked_at_another_key() {
+        for (passes, expected) in [(true, 1), (false, 2)] {
+            let scene = Scene::before_the_write();
+            let Scene { store, table, verdict, _parts } = &scene;
+            scene.send_write(|txn| txn.insert(table, "first", &1));
+
+            // On committed data, it conflicts at `first`. On the prediction, it has nothing to write.
+            let runs = AtomicUsize::new(0);
+            let mut call = store.transact(|txn| {
+                runs.fetch_add(1, Ordering::SeqCst);
+                let first = txn.get(table, "first")?;
+                txn.get(table, "hot")?;
+                if first.is_none() { txn.insert(table, "first", &2) } else { Ok(()) }
+            });
+            poll_runs(&mut call, &runs, 2);
+            assert_eq!(runs.load(Ordering::SeqCst), 2);
+
+            verdict.send(passes).unwrap();
+            call.wait().unwrap();
+            assert_eq!(table.get("first").unwrap(), Some(expected));
+        }
+    }
+
+    #[test]
     fn a_closure_commits_no_reaction_to_the_predicted_end_of_a_claim() {
         for passes in [true, false] {
             let scene = Scene::before_the_write();

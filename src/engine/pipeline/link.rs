@@ -12,10 +12,10 @@ use crate::base::model::codec;
 use crate::base::model::key::Key;
 use crate::engine::Clock;
 use crate::error::Error;
-use crate::state::tree::{Expect, Operation, PutCommand, PutMode, Transaction};
+use crate::state::tree::{Expect, Operation, OperationRef, PutCommand, PutMode, Transaction};
 
 pub(super) struct Link {
-    /// The contended key.
+    /// The contended key. If the write has several, this is the first.
     pub(super) key: Key,
     /// `None` if the effect is not predicted: for a command of etcd's v3 API, and for one that a guard may still refuse. A closure
     /// can therefore rely on the guards of its store.
@@ -68,9 +68,11 @@ impl Link {
         })
     }
 
-    /// Whether this write is linked at, above or below `key` or one of `others`.
+    /// Whether this write is linked at, or predicted to write, a key at, above or below `key` or one of `others`.
     pub(super) fn concerns(&self, key: &Key, others: &[Key]) -> bool {
-        others.iter().chain([key]).any(|key| key.is_nested_with(&self.key))
+        let operations = self.transaction.iter().flat_map(|transaction| &transaction.operations);
+        let mut own_keys = operations.map(|operation| OperationRef::of(operation).key()).chain([&self.key]);
+        own_keys.any(|own| others.iter().chain([key]).any(|key| key.is_nested_with(own)))
     }
 
     /// Returns the key of the file that this write sets, if that is all that it does.
