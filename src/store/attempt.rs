@@ -54,8 +54,8 @@ pub(crate) struct Attempt {
     prediction: Option<Prediction>,
     /// Whether the next run has to read committed data, although it has a turn.
     reads_committed: bool,
-    /// Set once a chain has turned out to be too large for this closure.
-    is_too_large: bool,
+    /// Set once [`Prediction::restate`] has failed for this closure, usually because it has read too much.
+    cannot_chain: bool,
     /// The keys at which the closure has lost although it had the turn.
     keys_to_hold: Vec<Key>,
     /// When the last run has begun, if it had queued for its turn.
@@ -111,7 +111,7 @@ impl Attempt {
             turn: None,
             prediction: None,
             reads_committed: false,
-            is_too_large: false,
+            cannot_chain: false,
             keys_to_hold: Vec::new(),
             began: None,
             slow_runs: 0,
@@ -201,7 +201,7 @@ impl Attempt {
             let bytes_left = self.store.engine().config().transaction_bytes.saturating_sub(bytes);
             let mut write = AttributedTransaction::from(command);
             if !prediction.restate(&mut write.transaction, bytes_left) {
-                self.is_too_large = true;
+                self.cannot_chain = true;
                 return self.wait_for_commits().await.map(|()| Some(self));
             }
             command = write.into();
@@ -236,7 +236,7 @@ impl Attempt {
             }
         })?;
         let can_chain =
-            !self.is_too_large && engine.compares_content() && !turn.has_opaque_link(&self.keys_to_hold);
+            !self.cannot_chain && engine.compares_content() && !turn.has_opaque_link(&self.keys_to_hold);
         self.turn = Some(turn);
         if can_chain { Ok(()) } else { self.wait_for_commits().await }
     }

@@ -75,7 +75,9 @@ mod behind_a_refused_write {
             let (verdict, received) = bounded(1);
             let decided = std::sync::OnceLock::new();
             let check = move |dir: Option<&spinney::Node>| {
-                let is_pending = dir.and_then(|dir| dir.children().next()?.parse()) == Some(PENDING);
+                let is_pending = dir
+                    .and_then(|dir| dir.children().find(|node| node.name() == "hot")?.parse())
+                    == Some(PENDING);
                 let passes = !is_pending || *decided.get_or_init(|| received.recv().unwrap_or(true));
                 if passes { Ok(()) } else { Err("refused".to_owned()) }
             };
@@ -122,6 +124,29 @@ mod behind_a_refused_write {
             call.wait().unwrap();
             assert_eq!(table.get("first").unwrap(), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_closure_commits_no_reaction_to_a_file_that_is_only_predicted() {
+        let scene = Scene::before_the_write();
+        let Scene { store, table, verdict, _parts } = &scene;
+        let (parent, child) = (store.table::<u32>("/a").unwrap(), store.table::<u32>("/a/b").unwrap());
+        scene.send_write(|txn| txn.insert(&parent, "b", &1));
+
+        let runs = AtomicUsize::new(0);
+        let mut call = store.transact(|txn| {
+            let has_failed = txn.get(&child, "c").is_err();
+            // The first run conflicts. The second reads the prediction, but no entry that would confirm it.
+            if runs.fetch_add(1, Ordering::SeqCst) == 0 {
+                txn.get(table, "hot")?;
+            }
+            txn.insert(table, "failed", &u32::from(has_failed))
+        });
+        poll_runs(&mut call, &runs, 2);
+
+        verdict.send(false).unwrap();
+        call.wait().unwrap();
+        assert_eq!(table.get("failed").unwrap(), Some(0));
     }
 
     #[test]

@@ -64,7 +64,8 @@ impl Prediction {
     }
 
     /// Replaces the conditions that mention a predicted index by conditions that the real tree can check. Returns false if they
-    /// would take more than `bytes_max`, and `transaction` must then not be sent.
+    /// would take more than `bytes_max`, or if no condition can express what the closure has seen.
+    /// Then `transaction` must not be sent.
     pub(crate) fn restate(&self, transaction: &mut Transaction, bytes_max: usize) -> bool {
         let mut bytes_left = bytes_max.min(IMAGE_BYTES_MAX);
         for check in &mut transaction.checks {
@@ -74,7 +75,14 @@ impl Prediction {
             if *index <= self.committed_index || *index > self.index {
                 continue;
             }
+            let is_below_file = |root| {
+                matches!(tree::find(root, &check.key, self.index), Err(TreeError::NotADirectory { .. }))
+            };
             match (self.root.descendant(&check.key), self.committed_root.descendant(&check.key)) {
+                // `Absent` also holds below a file, where the closure gets an error.
+                (None, _) if is_below_file(&self.root) != is_below_file(&self.committed_root) => {
+                    return false;
+                }
                 (None, _) => check.expect = Expect::Absent,
                 (Some(predicted), Some(committed)) if predicted.is_same(committed) => {
                     *index = self.committed_index
